@@ -35,7 +35,7 @@ impl Debug for Host {
 impl Host {
     /// Returns the network, clock and disk of this machine.
     #[must_use]
-    pub fn of_this_machine() -> Self {
+    pub(crate) fn of_this_machine() -> Self {
         Self {
             net: Arc::new(TcpNet),
             clock: Arc::new(SystemClock),

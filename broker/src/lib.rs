@@ -8,4 +8,5 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-pub use run::{RunError, open_other_survivor, open_survivor, run_broker, run_namesrv};
+pub(crate) use run::run_namesrv;
+pub use run::{RunError, run_broker};

@@ -57,7 +57,8 @@ use tokio::{
     time::sleep,
 };
 
-pub(crate) use self::survivor::LocalSurvivors;
+pub use self::error::RunError;
+pub(crate) use self::survivor::{LocalSurvivors, open_other_survivor, open_survivor};
 use self::{
     disk_threads::start_disk_threads,
     folders::Folders,
@@ -66,10 +67,6 @@ use self::{
     registration::{register, register_send_only},
     stop::StopClock,
     waiting::{Waiting, own_namesrv},
-};
-pub use self::{
-    error::RunError,
-    survivor::{open_other_survivor, open_survivor},
 };
 use crate::host::Host;
 
@@ -92,7 +89,7 @@ const CLIENTS_TIMEOUT: Duration = Duration::from_secs(4);
 ///
 /// # Errors
 /// When its port or its key-value file cannot be used.
-pub async fn run_namesrv(
+pub(crate) async fn run_namesrv(
     config: NamesrvConfig,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), RunError> {

@@ -84,13 +84,13 @@ impl ApplyError {
 
     /// Whether observing and planning again may be all that is needed.
     #[must_use]
-    pub fn is_conflict(&self) -> bool {
+    pub(crate) fn is_conflict(&self) -> bool {
         matches!(self, Self::Conflict | Self::Declined(_))
     }
 
     /// Whether the API server refused this write or did not answer it. Other writes may still succeed.
     #[must_use]
-    pub fn is_of_server(&self) -> bool {
+    pub(crate) fn is_of_server(&self) -> bool {
         matches!(self, Self::Api { .. } | Self::NoAnswer { .. })
     }
 }
@@ -116,7 +116,7 @@ fn with_advice(mut error: ApplyError) -> ApplyError {
 }
 
 /// Writes objects and statuses.
-pub struct Applier {
+pub(crate) struct Applier {
     client: Client,
     keyring: Keyring,
     /// Objects whose last apply changed nothing: the API server stores them in a different form than requested. They
@@ -143,11 +143,11 @@ fn needs(object: &Desired, other: &Desired) -> bool {
 
 /// The outcome of writing a plan's objects.
 #[derive(Debug, Default)]
-pub struct Written {
+pub(crate) struct Written {
     /// An object under a needed name that belongs to another owner. Nothing was written after it.
-    pub taken: Option<(ChildKey, Value)>,
+    pub(crate) taken: Option<(ChildKey, Value)>,
     /// Errors of the writes that failed.
-    pub refused: Vec<ApplyError>,
+    pub(crate) refused: Vec<ApplyError>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -159,7 +159,7 @@ struct Settled {
 impl Applier {
     /// Writes through `client`.
     #[must_use]
-    pub fn new(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self {
             client,
             keyring: Keyring::default(),
@@ -169,7 +169,7 @@ impl Applier {
 
     /// Calls brokers with the keys of `keyring`.
     #[must_use]
-    pub fn with_keyring(self, keyring: Keyring) -> Self {
+    pub(crate) fn with_keyring(self, keyring: Keyring) -> Self {
         Self { keyring, ..self }
     }
 
@@ -178,7 +178,7 @@ impl Applier {
     ///
     /// # Errors
     /// Fails when an object cannot be written for any other reason.
-    pub async fn apply_all(
+    pub(crate) async fn apply_all(
         &self,
         cluster: &ValidCluster,
         objects: &[Desired],
@@ -230,7 +230,7 @@ impl Applier {
     ///
     /// # Errors
     /// Fails when the name belongs to another owner, or the API server refuses the write.
-    pub async fn apply(
+    pub(crate) async fn apply(
         &self,
         cluster: &ValidCluster,
         desired: &Desired,
@@ -310,7 +310,7 @@ impl Applier {
     ///
     /// # Errors
     /// Fails when the API server refuses or does not answer.
-    pub async fn remove_policy(
+    pub(crate) async fn remove_policy(
         &self,
         group: &GroupId,
         uid: &str,
@@ -326,7 +326,7 @@ impl Applier {
     ///
     /// # Errors
     /// Fails when a broker or the API server refuses or does not answer.
-    pub async fn take(&self, step: &Step, metrics: &Metrics) -> Result<(), ApplyError> {
+    pub(crate) async fn take(&self, step: &Step, metrics: &Metrics) -> Result<(), ApplyError> {
         steps::take(&self.client, &self.keyring, step, metrics).await
     }
 
@@ -349,7 +349,7 @@ impl Applier {
     }
 
     /// Drops the state kept for the objects of a deleted cluster.
-    pub fn forget(&self, namespace: &str, cluster: &str) {
+    pub(crate) fn forget(&self, namespace: &str, cluster: &str) {
         let start = format!("/{namespace}/{cluster}-");
         self.lock().retain(|id, _| !id.contains(&start));
     }
@@ -360,7 +360,7 @@ impl Applier {
     ///
     /// # Errors
     /// Fails when the resource has changed since, or the API server refuses the write.
-    pub async fn write_status<K: Custom>(
+    pub(crate) async fn write_status<K: Custom>(
         &self,
         resource: &K,
         status: &(impl Serialize + Sync),
@@ -387,7 +387,7 @@ impl Applier {
     ///
     /// # Errors
     /// Fails when the resource has changed since, or the API server refuses the write.
-    pub async fn set_finalizers<K: Custom>(
+    pub(crate) async fn set_finalizers<K: Custom>(
         &self,
         resource: &K,
         finalizers: &[String],
@@ -414,7 +414,7 @@ impl Applier {
 }
 
 /// A custom resource of this operator.
-pub trait Custom:
+pub(crate) trait Custom:
     Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned
 {
 }

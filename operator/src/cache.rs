@@ -99,7 +99,7 @@ impl Gap {
 
 /// The objects of one kind, over all watched namespaces.
 #[derive(Clone)]
-pub struct Cache<K: Resource<DynamicType = ()> + Clone + 'static> {
+pub(crate) struct Cache<K: Resource<DynamicType = ()> + Clone + 'static> {
     parts: Vec<Part<K>>,
 }
 
@@ -174,14 +174,14 @@ impl<K: Resource<DynamicType = ()> + Clone + 'static> Cache<K> {
 
     /// Returns the object with this name.
     #[must_use]
-    pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
+    pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         let store = &self.part(namespace)?.store;
         store.get(&ObjectRef::new(name).within(namespace))
     }
 
     /// Returns the objects labelled with the cluster, by name.
     #[must_use]
-    pub fn of_cluster(&self, namespace: &str, cluster: &str) -> Vec<Arc<K>> {
+    pub(crate) fn of_cluster(&self, namespace: &str, cluster: &str) -> Vec<Arc<K>> {
         let Some(part) = self.part(namespace) else {
             return Vec::new();
         };
@@ -195,15 +195,9 @@ impl<K: Resource<DynamicType = ()> + Clone + 'static> Cache<K> {
 
     /// Returns every object. Not meant for reconciling a single cluster.
     #[must_use]
-    pub fn all(&self) -> Vec<Arc<K>> {
+    pub(crate) fn all(&self) -> Vec<Arc<K>> {
         let parts = self.parts.iter();
         parts.flat_map(|part| part.store.state()).collect()
-    }
-
-    /// Returns the underlying stores, one per watched namespace or one for all.
-    #[must_use]
-    pub fn stores(&self) -> Vec<Store<K>> {
-        self.parts.iter().map(|part| part.store.clone()).collect()
     }
 
     pub(crate) fn parts(&self) -> &[Part<K>] {
@@ -230,16 +224,6 @@ impl<K: Resource<DynamicType = ()> + Clone + 'static> Cache<K> {
         reachable_for: Duration,
     ) -> Option<Gap> {
         self.part(namespace)?.gap(namespace, cluster, reachable_for)
-    }
-
-    /// Waits until the initial lists are complete. Returns false if a watch has ended.
-    pub(crate) async fn ready(&self) -> bool {
-        for part in &self.parts {
-            if !part.listed().await {
-                return false;
-            }
-        }
-        true
     }
 }
 

@@ -104,7 +104,7 @@ impl Away {
 
 /// Leader stability of all groups, as seen by this process.
 #[derive(Debug, Default)]
-pub struct LeaderTenures(Mutex<HashMap<GroupId, LeaderTenure>>);
+pub(crate) struct LeaderTenures(Mutex<HashMap<GroupId, LeaderTenure>>);
 
 impl LeaderTenures {
     fn lock(&self) -> MutexGuard<'_, HashMap<GroupId, LeaderTenure>> {
@@ -113,7 +113,7 @@ impl LeaderTenures {
 
     /// Adds to the world of a cluster which leaders may be moved, which groups have settled in a term, and for how long
     /// pods have been away.
-    pub fn note(&self, cluster: &ValidCluster, world: &mut World) {
+    pub(crate) fn note(&self, cluster: &ValidCluster, world: &mut World) {
         let (mut stays, now) = (self.lock(), Instant::now());
         for group in &cluster.groups {
             let Some(seen) = world.groups.get_mut(&group.group) else {
@@ -137,19 +137,19 @@ impl LeaderTenures {
     }
 
     /// Records that the operator has moved the leader of a group.
-    pub fn moved(&self, group: &GroupId) {
+    pub(crate) fn moved(&self, group: &GroupId) {
         if let Some(stay) = self.lock().get_mut(group) {
             stay.moves = stay.moves.saturating_add(1);
         }
     }
 
     /// Drops the state of all clusters.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.lock().clear();
     }
 
     /// Drops the state of a deleted cluster.
-    pub fn forget(&self, namespace: &str, cluster: &str) {
+    pub(crate) fn forget(&self, namespace: &str, cluster: &str) {
         self.lock()
             .retain(|group, _| (&*group.namespace, &*group.cluster) != (namespace, cluster));
     }

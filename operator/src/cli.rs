@@ -38,16 +38,16 @@ pub enum Command {
 pub struct InstallationArgs {
     /// Namespaces to watch, separated by commas; all when absent.
     #[arg(long, env = "RAFTMQ_NAMESPACES", value_delimiter = ',')]
-    pub namespaces: Vec<String>,
+    pub(crate) namespaces: Vec<String>,
 
     /// Namespace of the lease that lets one operator reconcile at a time. Defaults to the namespace of the pod, or of
     /// the kubeconfig.
     #[arg(long, env = "RAFTMQ_LEASE_NAMESPACE")]
-    pub lease_namespace: Option<String>,
+    pub(crate) lease_namespace: Option<String>,
 
     /// Name of that lease.
     #[arg(long, env = "RAFTMQ_LEASE_NAME", default_value = "raftmq-operator")]
-    pub lease_name: String,
+    pub(crate) lease_name: String,
 }
 
 /// Settings of `run`. Each can be given as an environment variable too.
@@ -55,27 +55,27 @@ pub struct InstallationArgs {
 pub struct RunArgs {
     /// The installation that it belongs to.
     #[command(flatten)]
-    pub installation: InstallationArgs,
+    pub(crate) installation: InstallationArgs,
 
     /// Default image of brokers, for RaftClusters that name none.
     #[arg(long, env = "RAFTMQ_BROKER_IMAGE", default_value = concat!("raftmq:", env!("CARGO_PKG_VERSION")))]
-    pub broker_image: String,
+    pub(crate) broker_image: String,
 
     /// Leave the user ids of broker pods to the platform, as OpenShift requires.
     #[arg(long, env = "RAFTMQ_ASSIGNED_USERS")]
-    pub assigned_users: bool,
+    pub(crate) assigned_users: bool,
 
     /// How often to compare each topic and consumer group with the brokers, plus or minus a quarter. Unit: seconds.
     #[arg(long, env = "RAFTMQ_RESYNC_SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..))]
-    pub resync_seconds: u64,
+    pub(crate) resync_seconds: u64,
 
     /// Address on which to serve /metrics, /livez and /readyz. The default takes IPv4 too, also without IPv6.
     #[arg(long, env = "RAFTMQ_LISTEN", default_value = "[::]:8080")]
-    pub listen: SocketAddr,
+    pub(crate) listen: SocketAddr,
 
     /// Name of this operator in the lease and in Events; must be unique. Defaults to its host name and process id.
     #[arg(long, env = "POD_NAME")]
-    pub identity: Option<String>,
+    pub(crate) identity: Option<String>,
 
     /// Log filter, such as `info` or `raftmq_operator=debug`.
     #[arg(long, env = "RAFTMQ_LOG", default_value = "info")]

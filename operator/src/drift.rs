@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 /// Whether `observed` has everything that `desired` asks for.
 #[must_use]
-pub fn matches(desired: &Value, observed: &Value) -> bool {
+pub(crate) fn matches(desired: &Value, observed: &Value) -> bool {
     matches_at(desired, observed, false)
 }
 
@@ -52,14 +52,14 @@ fn is_empty(value: &Value) -> bool {
 
 /// Whether two quantities are the same amount.
 #[must_use]
-pub fn same_quantity(left: &Quantity, right: &Quantity) -> bool {
+pub(crate) fn same_quantity(left: &Quantity, right: &Quantity) -> bool {
     let value = |quantity: &Quantity| Value::String(quantity.0.clone());
     left == right || same_amount(&value(left), &value(right))
 }
 
 /// Whether a quantity is less than another.
 #[must_use]
-pub fn is_smaller(quantity: &Quantity, other: &Quantity) -> bool {
+pub(crate) fn is_smaller(quantity: &Quantity, other: &Quantity) -> bool {
     let value = |quantity: &Quantity| amount(&Value::String(quantity.0.clone()));
     !same_quantity(quantity, other) && value(quantity) < value(other)
 }

@@ -34,7 +34,7 @@ type About = (String, String, String, String);
 
 /// Publishes Events. There is one instance per process, because it suppresses repetitions.
 #[derive(Clone)]
-pub struct Events {
+pub(crate) struct Events {
     client: Client,
     instance: String,
     /// The last text, and when it was published.
@@ -50,7 +50,7 @@ impl std::fmt::Debug for Events {
 impl Events {
     /// Creates a publisher whose Events name `instance` as their reporter.
     #[must_use]
-    pub fn new(client: Client, mut instance: String) -> Self {
+    pub(crate) fn new(client: Client, mut instance: String) -> Self {
         instance.truncate(instance.floor_char_boundary(INSTANCE_BYTES_MAX));
         Self {
             client,
@@ -60,7 +60,7 @@ impl Events {
     }
 
     /// Publishes an Event. A failure is only logged, as nothing depends on it.
-    pub async fn publish<K: Resource<DynamicType = ()>>(&self, about: &K, notice: &Notice) {
+    pub(crate) async fn publish<K: Resource<DynamicType = ()>>(&self, about: &K, notice: &Notice) {
         let mut note = notice.note.clone();
         note.truncate(note.floor_char_boundary(NOTE_BYTES_MAX));
         let key = (

@@ -22,20 +22,20 @@ const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 /// State behind the probes and `/metrics`.
 #[derive(Debug, Clone)]
-pub struct Health {
+pub(crate) struct Health {
     /// Whether the clusters and pods of any watched namespace have been listed.
-    pub ready: watch::Receiver<bool>,
+    pub(crate) ready: watch::Receiver<bool>,
     /// When the operator last tried to renew or take the lease.
-    pub tried: watch::Receiver<Instant>,
+    pub(crate) tried: watch::Receiver<Instant>,
     /// Metrics.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 /// Serves until `stop` turns true.
 ///
 /// # Errors
 /// Fails when the port cannot be bound or its listener breaks.
-pub async fn serve(
+pub(crate) async fn serve(
     address: SocketAddr,
     health: Health,
     mut stop: watch::Receiver<bool>,

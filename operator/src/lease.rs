@@ -95,7 +95,7 @@ impl Memory {
 }
 
 /// Tries to acquire and keep a lease.
-pub struct LeaseLock {
+pub(crate) struct LeaseLock {
     api: Api<Lease>,
     name: String,
     namespace: String,
@@ -120,7 +120,7 @@ impl std::fmt::Debug for LeaseLock {
 impl LeaseLock {
     /// Creates a lock on lease `name`, held under the name `me`.
     #[must_use]
-    pub fn new(client: Client, namespace: &str, name: &str, me: &str) -> Self {
+    pub(crate) fn new(client: Client, namespace: &str, name: &str, me: &str) -> Self {
         Self {
             api: Api::namespaced(client, namespace),
             name: name.to_owned(),
@@ -134,7 +134,7 @@ impl LeaseLock {
 
     /// Returns a receiver of whether the lease is held.
     #[must_use]
-    pub fn held(&self) -> watch::Receiver<bool> {
+    pub(crate) fn held(&self) -> watch::Receiver<bool> {
         self.held.subscribe()
     }
 
@@ -145,12 +145,12 @@ impl LeaseLock {
 
     /// Returns a receiver of the time of the last attempt.
     #[must_use]
-    pub fn tried(&self) -> watch::Receiver<Instant> {
+    pub(crate) fn tried(&self) -> watch::Receiver<Instant> {
         self.tried.subscribe()
     }
 
     /// Tries to hold the lease until `stop` turns true.
-    pub async fn run(&self, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn run(&self, mut stop: watch::Receiver<bool>) {
         let mut memory = Memory::default();
         let mut renewed = Instant::now();
         loop {
@@ -197,7 +197,7 @@ impl LeaseLock {
     }
 
     /// Lets another operator take the lease at once. Must be called after reconciling has stopped.
-    pub async fn release(&self) {
+    pub(crate) async fn release(&self) {
         if !*self.held.borrow() {
             return;
         }

@@ -32,7 +32,7 @@ const RECONCILE_BUCKETS: [f64; 8] = [0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 5.0, 10.
 
 /// The measured part of an endpoint switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SwitchPhase {
+pub(crate) enum SwitchPhase {
     /// One write: from the decision to the API server's answer.
     Write,
     /// From the break of the published replica's stream to the stand-in being published.
@@ -206,7 +206,7 @@ impl Metrics {
     ///
     /// # Errors
     /// Fails when a metric cannot be encoded, which no registered one does.
-    pub fn scrape(&self) -> Result<String, prometheus::Error> {
+    pub(crate) fn scrape(&self) -> Result<String, prometheus::Error> {
         let families = {
             let _whole = self.shown();
             self.resources.refresh();
@@ -217,7 +217,7 @@ impl Metrics {
     }
 
     /// Records the duration of an endpoint switch or of a part of it.
-    pub fn endpoint_switch(&self, phase: SwitchPhase, took: Duration) {
+    pub(crate) fn endpoint_switch(&self, phase: SwitchPhase, took: Duration) {
         self.endpoints
             .switch_seconds
             .with_label_values(&[phase.name()])
@@ -228,7 +228,7 @@ impl Metrics {
     }
 
     /// Counts a write that lost against another operator.
-    pub fn endpoint_conflict(&self) {
+    pub(crate) fn endpoint_conflict(&self) {
         self.endpoints
             .failures_total
             .with_label_values(&["conflict"])
@@ -236,7 +236,7 @@ impl Metrics {
     }
 
     /// Counts a failed write of a slice.
-    pub fn endpoint_write_failed(&self) {
+    pub(crate) fn endpoint_write_failed(&self) {
         self.endpoints
             .failures_total
             .with_label_values(&["error"])
@@ -244,12 +244,12 @@ impl Metrics {
     }
 
     /// Updates the gauges of a group.
-    pub fn group_shown(&self, group: &GroupId, view: &GroupView) {
+    pub(crate) fn group_shown(&self, group: &GroupId, view: &GroupView) {
         self.groups.show(group, view);
     }
 
     /// Removes the gauges of a group that has no pods left, or sets them to 0 if its cluster should have it.
-    pub fn forget_group(&self, group: &GroupId) {
+    pub(crate) fn forget_group(&self, group: &GroupId) {
         self.groups.lost_pods(group);
     }
 
@@ -265,7 +265,7 @@ impl Metrics {
     }
 
     /// Records a reconcile; `failure` is the reason if it failed.
-    pub fn reconciled(&self, took: Duration, failure: Option<&str>) {
+    pub(crate) fn reconciled(&self, took: Duration, failure: Option<&str>) {
         let result = if failure.is_some() { "error" } else { "ok" };
         self.reconcile_seconds
             .with_label_values(&[result])
@@ -283,12 +283,12 @@ impl Metrics {
     }
 
     /// Counts a step.
-    pub fn step(&self, step: &str) {
+    pub(crate) fn step(&self, step: &str) {
         self.steps_total.with_label_values(&[step]).inc();
     }
 
     /// Updates the conditions of a cluster; `None` if it was deleted.
-    pub fn cluster(&self, namespace: &str, cluster: &str, conditions: Option<&[Condition]>) {
+    pub(crate) fn cluster(&self, namespace: &str, cluster: &str, conditions: Option<&[Condition]>) {
         if conditions.is_none() {
             self.expect_groups(namespace, cluster, &[]);
         }
@@ -321,7 +321,7 @@ impl Metrics {
     }
 
     /// Changes the number of ready, or of unready, resources of a kind.
-    pub fn declared(&self, kind: &str, is_ready: bool, change: i64) {
+    pub(crate) fn declared(&self, kind: &str, is_ready: bool, change: i64) {
         let ready = if is_ready { "true" } else { "false" };
         self.declared.with_label_values(&[kind, ready]).add(change);
     }
@@ -332,13 +332,13 @@ impl Metrics {
     }
 
     /// Counts a topic or consumer group whose external change was undone.
-    pub fn drift_repaired(&self, kind: &str) {
+    pub(crate) fn drift_repaired(&self, kind: &str) {
         self.drift_repaired_total.with_label_values(&[kind]).inc();
     }
 
     /// Records whether this operator holds the lease, and resets the gauges of clusters: an operator that no longer
     /// reconciles would keep outdated values.
-    pub fn lease(&self, held: bool) {
+    pub(crate) fn lease(&self, held: bool) {
         self.lease_held.set(i64::from(held));
         self.lease_changes_total.inc();
         let mut shown = self.shown();

@@ -5,97 +5,105 @@ mod diagnostics;
 mod origin;
 mod trouble;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
-use std::sync::Arc;
-use std::time::Duration;
-
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{
-    ContainerState, PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, Service,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
 };
-use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use k8s_openapi::jiff::Timestamp;
+
+use k8s_openapi::{
+    api::{
+        apps::v1::StatefulSet,
+        core::v1::{
+            ContainerState, PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, Service,
+        },
+        discovery::v1::EndpointSlice,
+    },
+    apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::OwnerReference},
+    jiff::Timestamp,
+};
 use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::brokers::archive::Restorable;
-use crate::build::ClaimSettings;
-use crate::cache::Cache;
-use crate::endpoints::{GroupView, Views};
-use crate::names::{
-    ANNOTATION_FILES, ANNOTATION_PROMOTE, ANNOTATION_RECOVER, ANNOTATION_REPLACE,
-    ANNOTATION_REVISION, CONTAINER, DATA_VOLUME, GroupId, LABEL_GROUP, LABEL_LOOKUPS,
-    LABEL_REVISION, LABEL_SLICE_MANAGED_BY, LABEL_SPARE, LABEL_ZONE, OPERATOR,
-};
-use crate::secrets::Secrets;
-use crate::streams::{Caches, label};
-use crate::validate::ValidCluster;
-
-pub(crate) use self::diagnostics::{Diagnostics, diagnose};
-pub use self::origin::{Origin, Resize, Secured};
 use self::trouble::{is_node_unready, is_slow, is_stranded, scheduling};
-pub(crate) use self::trouble::{shortened, trouble};
+pub(crate) use self::{
+    diagnostics::{Diagnostics, diagnose},
+    origin::{Origin, Resize, Secured},
+    trouble::{shortened, trouble},
+};
+use crate::{
+    brokers::archive::Restorable,
+    build::ClaimSettings,
+    cache::Cache,
+    endpoints::{GroupView, Views},
+    names::{
+        ANNOTATION_FILES, ANNOTATION_PROMOTE, ANNOTATION_RECOVER, ANNOTATION_REPLACE,
+        ANNOTATION_REVISION, CONTAINER, DATA_VOLUME, GroupId, LABEL_GROUP, LABEL_LOOKUPS,
+        LABEL_REVISION, LABEL_SLICE_MANAGED_BY, LABEL_SPARE, LABEL_ZONE, OPERATOR,
+    },
+    secrets::Secrets,
+    streams::{Caches, label},
+    validate::ValidCluster,
+};
 
 /// Kind and name of a child.
 pub type ChildKey = (String, String);
 
 /// The parts of a pod that the plan uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PodFacts {
-    pub name: String,
-    pub uid: String,
+pub(crate) struct PodFacts {
+    pub(crate) name: String,
+    pub(crate) uid: String,
     /// Revision of the template that the pod was created from, or corresponds to since it was resized in place.
-    pub revision: Option<String>,
+    pub(crate) revision: Option<String>,
     /// What it was created from, to compare it with newer templates.
-    pub origin: Origin,
+    pub(crate) origin: Origin,
     /// Progress of an in-place resize.
-    pub resize: Resize,
+    pub(crate) resize: Resize,
     /// Whether the kubelet reports it as ready.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// How long the pod has been unready, or its node silent; zero if neither was reported. For a pod that is being
     /// deleted, only the time since the end of its grace period.
-    pub unready_for: Duration,
+    pub(crate) unready_for: Duration,
     /// Whether its data is given up, by its annotation.
-    pub replace: bool,
+    pub(crate) replace: bool,
     /// Value of the annotation that makes a slave the master.
-    pub promote: Option<String>,
+    pub(crate) promote: Option<String>,
     /// Value of the annotation that lets its broker continue as the only member.
-    pub recover: Option<String>,
+    pub(crate) recover: Option<String>,
     /// Whether it is being deleted.
-    pub terminating: bool,
+    pub(crate) terminating: bool,
     /// Grace period of the deletion.
-    pub grace: Duration,
+    pub(crate) grace: Duration,
     /// Whether the grace period is over without the node having confirmed the end of the pod.
-    pub is_overdue: bool,
+    pub(crate) is_overdue: bool,
     /// Whether it cannot be scheduled because no node can reach its volume.
-    pub is_stranded: bool,
+    pub(crate) is_stranded: bool,
     /// Whether its node has not started it for minutes, without giving a reason.
-    pub is_slow: bool,
+    pub(crate) is_slow: bool,
     /// When it was created.
-    pub created: Option<Timestamp>,
+    pub(crate) created: Option<Timestamp>,
     /// Whether the pod belongs to the StatefulSet of its group, not to another one of that name. Also true for an
     /// orphan while the StatefulSet is being recreated.
-    pub is_owned: bool,
+    pub(crate) is_owned: bool,
     /// Why it does not run, in the words of Kubernetes; `None` if nothing is wrong.
-    pub trouble: Option<String>,
+    pub(crate) trouble: Option<String>,
     /// Whether its broker has never been started.
-    pub never_ran: bool,
+    pub(crate) never_ran: bool,
     /// Name of its node, once it has one.
-    pub node: Option<String>,
+    pub(crate) node: Option<String>,
     /// Whether Kubernetes has marked it as unready because of its node.
-    pub is_node_unready: bool,
+    pub(crate) is_node_unready: bool,
     /// Whether it has the label of a spare.
-    pub is_spare: bool,
+    pub(crate) is_spare: bool,
     /// Whether its label offers its name server to clients; `None` without that label.
-    pub takes_lookups: Option<bool>,
+    pub(crate) takes_lookups: Option<bool>,
     /// Address of its node, once it runs on one.
-    pub node_address: Option<String>,
+    pub(crate) node_address: Option<String>,
     /// Hash of the ConfigMap with the node ids that its node was last made to refresh.
-    pub files: Option<String>,
+    pub(crate) files: Option<String>,
 }
 
 impl PodFacts {
@@ -108,42 +116,42 @@ impl PodFacts {
 
 /// The parts of a StatefulSet that the plan uses.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SetFacts {
+pub(crate) struct SetFacts {
     /// Revision of new pods; `None` until the controller has seen the newest template.
-    pub revision: Option<String>,
+    pub(crate) revision: Option<String>,
     /// What new pods are created from.
-    pub origin: Origin,
-    pub uid: String,
+    pub(crate) origin: Origin,
+    pub(crate) uid: String,
     /// Desired number of pods.
-    pub replicas: u32,
+    pub(crate) replicas: u32,
     /// Size in its claim template.
-    pub claim_size: Option<Quantity>,
+    pub(crate) claim_size: Option<Quantity>,
     /// The rest of that template.
-    pub claim_settings: ClaimSettings,
+    pub(crate) claim_settings: ClaimSettings,
     /// Why it cannot create a missing pod, in the words of the API server; added by `refusals`.
-    pub refusal: Option<String>,
+    pub(crate) refusal: Option<String>,
 }
 
 /// The parts of a pod's claim that the plan uses.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ClaimFacts {
-    pub uid: String,
+pub(crate) struct ClaimFacts {
+    pub(crate) uid: String,
     /// The version that was read.
-    pub resource_version: String,
+    pub(crate) resource_version: String,
     /// Requested size.
-    pub size: Option<Quantity>,
+    pub(crate) size: Option<Quantity>,
     /// Actual size of the volume; `None` while there is none.
-    pub capacity: Option<Quantity>,
+    pub(crate) capacity: Option<Quantity>,
     /// Whether it is being deleted.
-    pub terminating: bool,
+    pub(crate) terminating: bool,
     /// Owners with which the claim is deleted.
-    pub owners: Vec<OwnerReference>,
-    pub settings: ClaimSettings,
+    pub(crate) owners: Vec<OwnerReference>,
+    pub(crate) settings: ClaimSettings,
 }
 
 /// What a broker has found in the archive of `spec.restoreFrom`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ArchiveLookup {
+pub(crate) enum ArchiveLookup {
     Found(Restorable),
     /// The bucket answers, and has nothing of the group.
     Nothing,
@@ -155,43 +163,43 @@ pub enum ArchiveLookup {
 
 /// The observed state of a group.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct GroupWorld {
+pub(crate) struct GroupWorld {
     /// Its pods, by name.
-    pub pods: BTreeMap<String, PodFacts>,
-    pub set: Option<SetFacts>,
+    pub(crate) pods: BTreeMap<String, PodFacts>,
+    pub(crate) set: Option<SetFacts>,
     /// The claims of its pods, by pod.
-    pub claims: BTreeMap<String, ClaimFacts>,
+    pub(crate) claims: BTreeMap<String, ClaimFacts>,
     /// ConfigMaps that its StatefulSet no longer uses: name and uid.
-    pub old_configs: Vec<(String, String)>,
+    pub(crate) old_configs: Vec<(String, String)>,
     /// Number of evictions that its disruption budget allows now; `None` without a budget.
-    pub evictions: Option<i32>,
+    pub(crate) evictions: Option<i32>,
     /// The operator's slices that have an address: name and version.
-    pub slices: Vec<(String, String)>,
+    pub(crate) slices: Vec<(String, String)>,
     /// Zones of its pods, if Kubernetes reports them.
-    pub zones: BTreeMap<String, String>,
+    pub(crate) zones: BTreeMap<String, String>,
     /// Cluster IP of the leader Service.
-    pub leader_ip: Option<IpAddr>,
+    pub(crate) leader_ip: Option<IpAddr>,
     /// The fast path's view: what brokers report, and what is published.
-    pub view: Arc<GroupView>,
+    pub(crate) view: Arc<GroupView>,
     /// Added by `restores` while the group waits for it.
-    pub archive: Option<ArchiveLookup>,
+    pub(crate) archive: Option<ArchiveLookup>,
 }
 
 /// The observed state of a cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct World {
+pub(crate) struct World {
     /// Every child as JSON.
-    pub children: BTreeMap<ChildKey, Value>,
+    pub(crate) children: BTreeMap<ChildKey, Value>,
     /// The groups of the specification, by name.
-    pub groups: BTreeMap<String, GroupWorld>,
+    pub(crate) groups: BTreeMap<String, GroupWorld>,
     /// Remains of groups that were removed from the specification.
-    pub former: BTreeMap<String, GroupWorld>,
+    pub(crate) former: BTreeMap<String, GroupWorld>,
     /// Groups whose leader has been stable for long enough to be moved.
-    pub calm: BTreeSet<String>,
+    pub(crate) calm: BTreeSet<String>,
     /// Groups that have been in one term for a while.
-    pub settled: BTreeSet<String>,
+    pub(crate) settled: BTreeSet<String>,
     /// Added by `secrets`.
-    pub secrets: Secrets,
+    pub(crate) secrets: Secrets,
     /// Added by [`diagnose`].
     pub(crate) diagnostics: Diagnostics,
 }
@@ -200,7 +208,7 @@ pub struct World {
 ///
 /// # Errors
 /// Fails when a cached object cannot be serialized to JSON, which does not happen.
-pub fn observe(
+pub(crate) fn observe(
     cluster: &ValidCluster,
     caches: &Caches,
     views: &Views,
@@ -473,8 +481,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::names::POD_ANNOTATIONS;
-    use crate::streams::trim_pod;
+    use crate::{names::POD_ANNOTATIONS, streams::trim_pod};
 
     #[test]
     fn what_a_person_asks_of_a_pod_is_still_there_in_the_cache() {

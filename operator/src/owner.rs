@@ -27,7 +27,7 @@ struct Seen {
 }
 
 /// Decides which resources this installation manages, and watches the leases of others.
-pub struct Owner {
+pub(crate) struct Owner {
     client: Client,
     me: String,
     others: Mutex<HashMap<String, Seen>>,
@@ -42,7 +42,7 @@ impl std::fmt::Debug for Owner {
 impl Owner {
     /// Creates the owner for the installation whose operators share this lease.
     #[must_use]
-    pub fn new(client: Client, lease_namespace: &str, lease_name: &str) -> Self {
+    pub(crate) fn new(client: Client, lease_namespace: &str, lease_name: &str) -> Self {
         Self {
             client,
             me: format!("{lease_namespace}/{lease_name}"),
@@ -52,12 +52,12 @@ impl Owner {
 
     /// Returns the namespace and name of this installation's lease, as recorded in a status.
     #[must_use]
-    pub fn me(&self) -> &str {
+    pub(crate) fn me(&self) -> &str {
         &self.me
     }
 
     /// Whether this installation may manage a resource whose status names `recorded`.
-    pub async fn may_manage(&self, recorded: Option<&str>) -> bool {
+    pub(crate) async fn may_manage(&self, recorded: Option<&str>) -> bool {
         let Some(other) = recorded.filter(|recorded| *recorded != self.me) else {
             return true;
         };

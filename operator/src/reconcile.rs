@@ -76,7 +76,7 @@ const UNKNOWN_AGAIN: Duration = Duration::from_secs(2);
 
 /// Why a pass has failed.
 #[derive(Debug, Error)]
-pub enum ReconcileError {
+pub(crate) enum ReconcileError {
     /// An object could not be serialized to JSON.
     #[error("write an object as JSON: {0}")]
     Json(#[from] serde_json::Error),
@@ -98,36 +98,36 @@ impl ReconcileError {
 #[derive(Debug)]
 pub struct Context {
     /// Finds out why pods cannot be created.
-    pub refusals: Refusals,
+    pub(crate) refusals: Refusals,
     /// Finds out what archives have for new groups.
-    pub restores: Restores,
+    pub(crate) restores: Restores,
     /// The watched objects.
-    pub caches: Caches,
+    pub(crate) caches: Caches,
     /// The groups as seen by the fast path.
-    pub views: Views,
+    pub(crate) views: Views,
     /// Writes objects and statuses.
-    pub applier: Applier,
+    pub(crate) applier: Applier,
     /// Lets the operator into secured brokers.
-    pub keyring: Keyring,
-    pub secrets: SecretStore,
-    pub events: Events,
+    pub(crate) keyring: Keyring,
+    pub(crate) secrets: SecretStore,
+    pub(crate) events: Events,
     /// Recognizes resources of other installations.
-    pub owner: Owner,
+    pub(crate) owner: Owner,
     /// Metrics.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     /// Values for fields that resources leave open.
-    pub defaults: Defaults,
+    pub(crate) defaults: Defaults,
     /// Settings for topics and consumer groups.
-    pub topics: Topics,
+    pub(crate) topics: Topics,
     /// Consecutive failures by namespace and name, which kube's error policy does not count. Entries of deleted
     /// resources are removed.
-    pub failures: Mutex<HashMap<(String, String), u32>>,
+    pub(crate) failures: Mutex<HashMap<(String, String), u32>>,
     /// The last valid specification, by namespace and name. It stays in effect while the current one is invalid.
-    pub buildable: Mutex<HashMap<(String, String), ValidCluster>>,
+    pub(crate) buildable: Mutex<HashMap<(String, String), ValidCluster>>,
     /// Failed steps that are still due, by namespace and name.
-    pub failed_steps: Mutex<HashMap<(String, String), Vec<Failure>>>,
+    pub(crate) failed_steps: Mutex<HashMap<(String, String), Vec<Failure>>>,
     /// How long leaders have been stable.
-    pub calm: LeaderTenures,
+    pub(crate) calm: LeaderTenures,
 }
 
 impl Context {

@@ -19,7 +19,7 @@ use crate::validate::ValidCluster;
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reads the Events of StatefulSets.
-pub struct Refusals(Client);
+pub(crate) struct Refusals(Client);
 
 impl Debug for Refusals {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -30,12 +30,12 @@ impl Debug for Refusals {
 impl Refusals {
     /// Reads through `client`.
     #[must_use]
-    pub fn new(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self(client)
     }
 
     /// Adds to the world of a cluster why its StatefulSets lack pods, as far as that can be found out.
-    pub async fn note(&self, cluster: &ValidCluster, world: &mut World) {
+    pub(crate) async fn note(&self, cluster: &ValidCluster, world: &mut World) {
         let groups = world.groups.values_mut();
         let lacking = groups.filter_map(|group| {
             let set = group.set.as_mut()?;

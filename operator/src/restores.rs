@@ -45,11 +45,11 @@ type Calls = HashMap<String, Asked>;
 
 /// Asks brokers about archives.
 #[derive(Debug, Default)]
-pub struct Restores(Mutex<HashMap<(String, String), Calls>>);
+pub(crate) struct Restores(Mutex<HashMap<(String, String), Calls>>);
 
 impl Restores {
     /// Adds to the world of a cluster what is known about the archives of its pending groups.
-    pub async fn note(
+    pub(crate) async fn note(
         &self,
         keyring: &Keyring,
         cluster: &ValidCluster,
@@ -125,12 +125,12 @@ impl Restores {
     }
 
     /// Drops the answers for a deleted cluster.
-    pub fn forget(&self, key: &(String, String)) {
+    pub(crate) fn forget(&self, key: &(String, String)) {
         self.lock().remove(key);
     }
 
     /// Drops all answers, which may be old by now.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.lock().clear();
     }
 

@@ -33,7 +33,7 @@ use crate::names::{
 const SIGNALS_MAX: usize = 4096;
 
 /// A resource that may fail to deserialize without affecting the others.
-pub type Guarded = DeserializeGuard<RaftCluster>;
+pub(crate) type Guarded = DeserializeGuard<RaftCluster>;
 
 /// The watched namespaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub enum Scope {
 impl Scope {
     /// Returns the scope for these namespaces; all of them if the list is empty.
     #[must_use]
-    pub fn of(namespaces: &[String]) -> Self {
+    pub(crate) fn of(namespaces: &[String]) -> Self {
         match namespaces {
             [] => Self::All,
             names => Self::Namespaces(names.to_vec()),
@@ -106,14 +106,14 @@ impl Default for Signals {
 
 impl Signals {
     /// Sends a signal to all current receivers, if there are any.
-    pub fn send(&self, signal: Signal) {
+    pub(crate) fn send(&self, signal: Signal) {
         // An error only means that there are no receivers.
         let _ = self.0.send(signal);
     }
 
     /// Returns a receiver of all signals sent from now on.
     #[must_use]
-    pub fn listen(&self) -> broadcast::Receiver<Signal> {
+    pub(crate) fn listen(&self) -> broadcast::Receiver<Signal> {
         self.0.subscribe()
     }
 }
@@ -122,20 +122,20 @@ impl Signals {
 #[derive(Debug, Clone)]
 pub struct Caches {
     /// `RaftCluster`s.
-    pub clusters: Cache<Guarded>,
+    pub(crate) clusters: Cache<Guarded>,
     /// Broker pods, trimmed to the fields that are read.
-    pub pods: Cache<Pod>,
+    pub(crate) pods: Cache<Pod>,
     /// Slices of leader Services.
-    pub slices: Cache<EndpointSlice>,
-    pub services: Cache<Service>,
-    pub config_maps: Cache<ConfigMap>,
-    pub stateful_sets: Cache<StatefulSet>,
-    pub budgets: Cache<PodDisruptionBudget>,
+    pub(crate) slices: Cache<EndpointSlice>,
+    pub(crate) services: Cache<Service>,
+    pub(crate) config_maps: Cache<ConfigMap>,
+    pub(crate) stateful_sets: Cache<StatefulSet>,
+    pub(crate) budgets: Cache<PodDisruptionBudget>,
     /// Claims of the brokers' volumes.
-    pub claims: Cache<PersistentVolumeClaim>,
-    pub accounts: Cache<ServiceAccount>,
+    pub(crate) claims: Cache<PersistentVolumeClaim>,
+    pub(crate) accounts: Cache<ServiceAccount>,
     /// NetworkPolicies, which few clusters have.
-    pub policies: Cache<NetworkPolicy>,
+    pub(crate) policies: Cache<NetworkPolicy>,
 }
 
 impl Caches {
@@ -170,20 +170,6 @@ impl Caches {
         let mut owners = slices.iter().flat_map(|slice| slice.owner_references());
         let owner = owners.find(|one| one.kind == Guarded::kind(&()) && one.name == cluster);
         owner.cloned()
-    }
-
-    /// Waits until the initial lists of all kinds but NetworkPolicies are complete, in every namespace. Returns false
-    /// if a watch has ended. No part of the operator waits for that.
-    pub async fn ready(&self) -> bool {
-        self.clusters.ready().await
-            && self.pods.ready().await
-            && self.slices.ready().await
-            && self.services.ready().await
-            && self.config_maps.ready().await
-            && self.stateful_sets.ready().await
-            && self.budgets.ready().await
-            && self.claims.ready().await
-            && self.accounts.ready().await
     }
 }
 
@@ -292,7 +278,7 @@ fn signal<K: Resource>(source: Source, object: &K) -> Option<Signal> {
 }
 
 /// Returns the value of a label.
-pub fn label<'a, K: Resource>(object: &'a K, key: &str) -> Option<&'a str> {
+pub(crate) fn label<'a, K: Resource>(object: &'a K, key: &str) -> Option<&'a str> {
     object.meta().labels.as_ref()?.get(key).map(String::as_str)
 }
 

@@ -9,75 +9,80 @@ mod node_ports;
 mod nulls;
 mod security;
 
-use k8s_openapi::DeepMerge as _;
-use k8s_openapi::api::core::v1::{Container, PodSpec, PodTemplateSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::{
+    DeepMerge as _,
+    api::core::v1::{Container, PodSpec, PodTemplateSpec},
+    apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
+};
 use kube::Resource as _;
 use serde_json::Value;
 use thiserror::Error;
 
-pub(crate) use self::nulls::{is_null, without_needed_nulls};
-pub use self::security::Requests;
-
-use crate::crd::{
-    DrainPhase, Mode, PodTemplate, REPLICAS_MAX, RaftCluster, RaftClusterSpec, SecurityStatus,
+pub(crate) use self::{
+    nulls::{is_null, without_needed_nulls},
+    security::Requests,
 };
-use crate::names::{
-    CLUSTER_NAME_LENGTH_MAX, CONFIG_PATH, CONFIG_VOLUME, CONTAINER, DATA_PATH, DATA_VOLUME,
-    FOLLOW_FILES, GroupId, HOSTS_PATH, HOSTS_VOLUME, KEEPER_CONTAINER, KEEPER_PATH, KEEPER_VOLUME,
-    NODES_PATH, NODES_VOLUME,
+use crate::{
+    crd::{
+        DrainPhase, Mode, PodTemplate, REPLICAS_MAX, RaftCluster, RaftClusterSpec, SecurityStatus,
+    },
+    names::{
+        CLUSTER_NAME_LENGTH_MAX, CONFIG_PATH, CONFIG_VOLUME, CONTAINER, DATA_PATH, DATA_VOLUME,
+        FOLLOW_FILES, GroupId, HOSTS_PATH, HOSTS_VOLUME, KEEPER_CONTAINER, KEEPER_PATH,
+        KEEPER_VOLUME, NODES_PATH, NODES_VOLUME,
+    },
 };
 
 /// The operator's values for fields that a resource leaves open.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Defaults {
+pub(crate) struct Defaults {
     /// Image of the brokers.
-    pub image: String,
+    pub(crate) image: String,
     /// Whether Kubernetes assigns user ids to pods.
-    pub assigned_users: bool,
-    pub operator_namespace: String,
+    pub(crate) assigned_users: bool,
+    pub(crate) operator_namespace: String,
 }
 
 /// A cluster with a valid specification. No later step looks at the raw resource.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ValidCluster {
+pub(crate) struct ValidCluster {
     /// Namespace of the resource and of everything made from it.
-    pub namespace: String,
+    pub(crate) namespace: String,
     /// Name of the resource.
-    pub name: String,
+    pub(crate) name: String,
     /// Owner reference for child objects.
-    pub owner: OwnerReference,
+    pub(crate) owner: OwnerReference,
     /// Generation of the specification.
-    pub generation: Option<i64>,
+    pub(crate) generation: Option<i64>,
     /// The specification. Its `storage` includes what claims inherit.
-    pub spec: RaftClusterSpec,
+    pub(crate) spec: RaftClusterSpec,
     /// Image of the brokers, resolved.
-    pub image: String,
+    pub(crate) image: String,
     /// Whether pods name no user because Kubernetes assigns one.
-    pub assigned_users: bool,
+    pub(crate) assigned_users: bool,
     /// Namespace of the operators, which must reach every broker.
-    pub operator_namespace: String,
+    pub(crate) operator_namespace: String,
     /// The groups in the order of the specification; at least one.
-    pub groups: Vec<GroupId>,
+    pub(crate) groups: Vec<GroupId>,
     /// Removed groups of which something may be left.
-    pub former: Vec<GroupId>,
+    pub(crate) former: Vec<GroupId>,
     /// The template that is merged over the built pods.
-    pub pod_override: PodTemplateSpec,
+    pub(crate) pod_override: PodTemplateSpec,
     /// The stages of TLS and authentication for which objects are built. The plan takes them from the status.
-    pub security: Option<SecurityStatus>,
-    pub requests: Requests,
+    pub(crate) security: Option<SecurityStatus>,
+    pub(crate) requests: Requests,
 }
 
 impl ValidCluster {
     /// Returns the group whose pods are the name servers.
     #[must_use]
-    pub fn namesrv_group(&self) -> Option<&GroupId> {
+    pub(crate) fn namesrv_group(&self) -> Option<&GroupId> {
         self.groups.first()
     }
 
     /// Returns the name under which clients know a group.
     #[must_use]
-    pub fn broker_name<'a>(&'a self, group: &'a GroupId) -> &'a str {
+    pub(crate) fn broker_name<'a>(&'a self, group: &'a GroupId) -> &'a str {
         let given = self.spec.groups.iter().find(|one| one.name == group.group);
         given
             .and_then(|one| one.broker_name.as_ref())
@@ -86,27 +91,22 @@ impl ValidCluster {
 
     /// Whether new groups wait for `raftmq import`.
     #[must_use]
-    pub fn imports(&self) -> bool {
+    pub(crate) fn imports(&self) -> bool {
         self.spec
             .restore_from
             .as_ref()
             .is_some_and(|from| from.import)
-    }
-
-    /// Returns the pods of a group, in the order of their ordinals.
-    pub fn pods<'a>(&self, group: &'a GroupId) -> impl Iterator<Item = String> + use<'a> {
-        (0..self.spec.replicas).map(|ordinal| group.pod(ordinal))
     }
 }
 
 /// Why a specification is invalid. Only its author can fix it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{field}: {message}")]
-pub struct Invalid {
+pub(crate) struct Invalid {
     /// Path of the field.
-    pub field: String,
+    pub(crate) field: String,
     /// What is wrong, and what to do.
-    pub message: String,
+    pub(crate) message: String,
 }
 
 fn invalid(field: &str, message: impl Into<String>) -> Invalid {
@@ -120,7 +120,10 @@ fn invalid(field: &str, message: impl Into<String>) -> Invalid {
 ///
 /// # Errors
 /// Fails when the specification is invalid; the error names the field.
-pub fn validate(cluster: &RaftCluster, defaults: &Defaults) -> Result<ValidCluster, Invalid> {
+pub(crate) fn validate(
+    cluster: &RaftCluster,
+    defaults: &Defaults,
+) -> Result<ValidCluster, Invalid> {
     let missing = |field| {
         invalid(
             field,

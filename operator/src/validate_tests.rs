@@ -41,7 +41,9 @@ fn a_size_is_enough() {
     let valid = validate(&resource(json!({"storage": {"size": "10Gi"}})), &defaults()).unwrap();
     assert_eq!(valid.image, "registry.example/raftmq:0.1.0");
     assert_eq!(valid.groups[0].base(), "orders-broker-a");
-    let pods: Vec<String> = valid.pods(&valid.groups[0]).collect();
+    let pods: Vec<String> = (0..valid.spec.replicas)
+        .map(|ordinal| valid.groups[0].pod(ordinal))
+        .collect();
     assert_eq!(
         pods,
         [

@@ -26,7 +26,7 @@ use crate::host::Host;
 ///
 /// # Errors
 /// When the folder is in use, belongs to another broker, or has no log or a damaged one.
-pub async fn open_survivor(
+pub(crate) async fn open_survivor(
     config: &mut BrokerConfig,
     disk: &Arc<dyn Disk>,
 ) -> Result<Survivor, RunError> {
@@ -56,7 +56,7 @@ pub async fn open_survivor(
 ///
 /// # Errors
 /// As [`open_survivor`].
-pub async fn open_other_survivor(
+pub(crate) async fn open_other_survivor(
     config: &BrokerConfig,
     root: &Path,
     disk: &Arc<dyn Disk>,

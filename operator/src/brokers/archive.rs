@@ -11,7 +11,7 @@ use super::{BrokerError, Target, Transport, ask_within};
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lag from which an archive counts as behind. A healthy one has at most 10 s.
-pub const LAG_MAX: Duration = Duration::from_mins(1);
+pub(crate) const LAG_MAX: Duration = Duration::from_mins(1);
 
 /// The restorable window moves all the time. It is news only when one of its ends passes a multiple of this. Unit:
 /// seconds.
@@ -19,9 +19,9 @@ const WINDOW_STEP: i64 = 300;
 
 /// The moments to which a restore can go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Window {
-    pub from: Timestamp,
-    pub until: Timestamp,
+pub(crate) struct Window {
+    pub(crate) from: Timestamp,
+    pub(crate) until: Timestamp,
 }
 
 impl Window {
@@ -33,17 +33,17 @@ impl Window {
 
 /// What a node knows about the archive of its group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ArchiveView {
+pub(crate) struct ArchiveView {
     /// Empty while it is not known.
-    pub timeline: String,
+    pub(crate) timeline: String,
     /// `None` while nothing can be restored.
-    pub window: Option<Window>,
+    pub(crate) window: Option<Window>,
     /// Whether the lag exceeds [`LAG_MAX`].
-    pub is_behind: bool,
+    pub(crate) is_behind: bool,
     /// Number of parts of the log that were deleted before they were uploaded.
-    pub gaps: u32,
+    pub(crate) gaps: u32,
     /// Why the last use of the bucket failed; empty if it did not.
-    pub problem: String,
+    pub(crate) problem: String,
 }
 
 impl ArchiveView {
@@ -76,24 +76,19 @@ fn moment(ms: u64) -> Option<Timestamp> {
 
 /// What a restore would get from the archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Restorable {
-    pub timeline: String,
+pub(crate) struct Restorable {
+    pub(crate) timeline: String,
     /// The moment whose state is restored.
-    pub time: Option<Timestamp>,
+    pub(crate) time: Option<Timestamp>,
     /// Size of the download.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
 }
 
-/// Asks a broker what it would restore with its configuration. `None` means that the bucket answers, and has nothing of
-/// its group.
+/// Asks a broker what it would restore with its configuration, and for all groups that the archive has of the cluster. `None`
+/// means that the bucket answers, and has nothing of its group.
 ///
 /// # Errors
 /// Fails when the broker or the bucket cannot be reached, or the archive cannot be restored as configured.
-pub async fn plan_restore(broker: Target) -> Result<Option<Restorable>, BrokerError> {
-    Ok(survey_archive(broker).await?.0)
-}
-
-/// Like [`plan_restore`], with all groups that the archive has of the cluster.
 pub(crate) async fn survey_archive(
     broker: Target,
 ) -> Result<(Option<Restorable>, Vec<String>), BrokerError> {
@@ -110,10 +105,10 @@ pub(crate) async fn survey_archive(
 
 /// The backup of one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct GroupBackup {
-    pub created: Option<Timestamp>,
+pub(crate) struct GroupBackup {
+    pub(crate) created: Option<Timestamp>,
     /// `None` if it is kept for ever.
-    pub expires: Option<Timestamp>,
+    pub(crate) expires: Option<Timestamp>,
 }
 
 /// Asks a leader for a backup that is kept for `keep`, or for ever if that is zero. Returns the existing one if the
@@ -121,7 +116,7 @@ pub struct GroupBackup {
 ///
 /// # Errors
 /// Fails when the broker or the bucket cannot be reached, or the group has no archive.
-pub async fn create_backup(
+pub(crate) async fn create_backup(
     leader: Target,
     name: &str,
     keep: Duration,

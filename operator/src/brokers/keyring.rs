@@ -57,7 +57,7 @@ struct Source {
 
 /// The keys to all clusters. Clones share them. The default has none, and so reaches only open brokers.
 #[derive(Clone, Default)]
-pub struct Keyring(Option<Arc<Source>>);
+pub(crate) struct Keyring(Option<Arc<Source>>);
 
 impl std::fmt::Debug for Keyring {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -68,7 +68,7 @@ impl std::fmt::Debug for Keyring {
 impl Keyring {
     /// Reads Secrets through `client`, for the pods in `caches`.
     #[must_use]
-    pub fn new(client: Client, caches: Caches) -> Self {
+    pub(crate) fn new(client: Client, caches: Caches) -> Self {
         Self(Some(Arc::new(Source {
             client,
             caches,
@@ -78,7 +78,7 @@ impl Keyring {
 
     /// Returns the broker of `group` at `ip`.
     #[must_use]
-    pub fn target(&self, group: &GroupId, ip: IpAddr) -> Target {
+    pub(crate) fn target(&self, group: &GroupId, ip: IpAddr) -> Target {
         Target {
             ip,
             source: self.0.clone().map(|source| (source, group.clone())),
@@ -88,7 +88,7 @@ impl Keyring {
 
 /// A broker to call. One that is made from an address alone is called without TLS and credentials.
 #[derive(Clone)]
-pub struct Target {
+pub(crate) struct Target {
     pub(super) ip: IpAddr,
     source: Option<(Arc<Source>, GroupId)>,
 }

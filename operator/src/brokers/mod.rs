@@ -1,32 +1,35 @@
 //! Talks to brokers: one status stream per pod, and the calls that change a group. The rest of the operator works with
 //! [`NodeView`] rather than protobuf; only the configurations in [`topics`] are plain enough to be used directly.
 
-pub mod archive;
+pub(crate) mod archive;
 pub(crate) mod catalog;
 mod diagnosis;
 mod keyring;
 pub(crate) mod lanes;
 mod stream;
-pub mod topics;
+pub(crate) mod topics;
 mod transport;
-pub mod users;
+pub(crate) mod users;
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::time::Duration;
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use raftmq_api::admin::{self, admin_client::AdminClient};
 use thiserror::Error;
 use tonic::{Code, Response, Status};
 
-pub(crate) use self::diagnosis::{Diagnosis, Problem};
-pub use self::keyring::{Keyring, Target};
-pub use self::stream::{Link, LinkState, PROGRESS_INTERVAL, StatusStream};
-
-use self::archive::ArchiveView;
-use self::transport::{Transport, client};
-use crate::crd::{AuthMode, BootstrapMember};
-use crate::names::PORT_HTTP;
+use self::{
+    archive::ArchiveView,
+    transport::{Transport, client},
+};
+pub(crate) use self::{
+    diagnosis::{Diagnosis, Problem},
+    keyring::{Keyring, Target},
+    stream::{Link, LinkState, PROGRESS_INTERVAL, StatusStream},
+};
+use crate::{
+    crd::{AuthMode, BootstrapMember},
+    names::PORT_HTTP,
+};
 
 /// Longest wait for a connection to a broker. A pod network answers in well under a millisecond;
 /// a dead node does not answer at all.
@@ -51,7 +54,7 @@ const NODE_ID_MAX: u64 = i64::MAX.unsigned_abs();
 
 /// The role of a node in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     /// Leads and has applied an entry of its own term, so a quorum has elected it. Whether it still has one is
     /// [`NodeView::has_quorum`].
     Leader,
@@ -65,84 +68,84 @@ pub enum Role {
 
 /// A member of a group as a node knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub(crate) struct Member {
     /// Raft node id.
-    pub id: u64,
+    pub(crate) id: u64,
     /// Raft address.
-    pub address: String,
+    pub(crate) address: String,
     /// Incarnation of its data directory; empty while unknown.
-    pub incarnation: String,
+    pub(crate) incarnation: String,
     /// Whether it votes; false for a learner.
-    pub votes: bool,
+    pub(crate) votes: bool,
 }
 
 /// What a node reports about itself, as far as the operator uses it. The reason why it is not ready is left out: it
 /// contains counters, and each change of them would count as news.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeView {
+pub(crate) struct NodeView {
     /// `brokerClusterName`.
-    pub cluster: String,
+    pub(crate) cluster: String,
     /// `dLegerGroup`.
-    pub group: String,
+    pub(crate) group: String,
     /// Raft node id.
-    pub node_id: u64,
+    pub(crate) node_id: u64,
     /// Role in `term`.
-    pub role: Role,
+    pub(crate) role: Role,
     /// Current term.
-    pub term: u64,
+    pub(crate) term: u64,
     /// Index of the newest log entry; 0 when the log is empty.
-    pub last_index: u64,
+    pub(crate) last_index: u64,
     /// Term of that entry. Logs are compared by this term first, then by length.
-    pub last_term: u64,
+    pub(crate) last_term: u64,
     /// Index of the newest entry that was deleted; 0 when the log is complete.
-    pub purged_index: u64,
+    pub(crate) purged_index: u64,
     /// Start of the log. Unit: physical offset; 0 when not reported.
-    pub log_start: u64,
+    pub(crate) log_start: u64,
     /// End of the log. Unit: physical offset; 0 when not reported.
-    pub log_end: u64,
+    pub(crate) log_end: u64,
     /// Store time of the newest applied message. Unit: ms since 1970; 0 when there is none or it is not reported.
-    pub newest_message_ms: u64,
+    pub(crate) newest_message_ms: u64,
     /// Voters and learners known to the node.
-    pub members: Vec<Member>,
+    pub(crate) members: Vec<Member>,
     /// Incarnation of its data directory.
-    pub incarnation: String,
+    pub(crate) incarnation: String,
     /// Whether the node belongs to a formed group.
-    pub initialized: bool,
+    pub(crate) initialized: bool,
     /// Whether the node leads and a quorum answers it; false on every other node.
-    pub has_quorum: bool,
+    pub(crate) has_quorum: bool,
     /// Whether the node has caught up and knows a leader.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// Raft address, as its peers reach it.
-    pub raft_address: String,
+    pub(crate) raft_address: String,
     /// Whether a membership change is in its joint phase.
-    pub joint: bool,
+    pub(crate) joint: bool,
     /// Hashes of the live configuration files in force, those that may change while the broker runs; empty when not
     /// reported.
-    pub config_files: Vec<String>,
+    pub(crate) config_files: Vec<String>,
     /// Why newer files are not in force; empty when they are.
-    pub config_problem: String,
+    pub(crate) config_problem: String,
     /// Drain progress of the broker name; `None` while it is in service.
-    pub drain: Option<DrainView>,
+    pub(crate) drain: Option<DrainView>,
     /// `None` for a release without TLS and users.
-    pub security: Option<SecurityView>,
+    pub(crate) security: Option<SecurityView>,
     /// `None` without an archive.
-    pub archive: Option<ArchiveView>,
+    pub(crate) archive: Option<ArchiveView>,
 }
 
 /// The security settings in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SecurityView {
-    pub auth: AuthMode,
+pub(crate) struct SecurityView {
+    pub(crate) auth: AuthMode,
     /// `tls.server.mode`.
-    pub server_mode: String,
+    pub(crate) server_mode: String,
     /// `raftTlsMode`.
-    pub peer_mode: String,
+    pub(crate) peer_mode: String,
     /// `useTLS`.
-    pub dials_tls: bool,
+    pub(crate) dials_tls: bool,
     /// SHA-256 of each certificate and trust file, by the key that names it.
-    pub digests: BTreeMap<String, String>,
+    pub(crate) digests: BTreeMap<String, String>,
     /// Revision of the file with the inner user.
-    pub credentials_revision: String,
+    pub(crate) credentials_revision: String,
 }
 
 impl From<admin::Security> for SecurityView {
@@ -164,17 +167,17 @@ impl From<admin::Security> for SecurityView {
 
 /// Drain progress of a broker name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DrainView {
+pub(crate) struct DrainView {
     /// Whether consumers have finished. Known to the leader only.
-    pub drained: bool,
+    pub(crate) drained: bool,
     /// What the leader waits for.
-    pub waits_for: Vec<String>,
+    pub(crate) waits_for: Vec<String>,
 }
 
 impl NodeView {
     /// Whether the two differ in more than log progress.
     #[must_use]
-    pub fn differs_beyond_progress(&self, other: &Self) -> bool {
+    pub(crate) fn differs_beyond_progress(&self, other: &Self) -> bool {
         let level = Self {
             last_index: other.last_index,
             last_term: other.last_term,
@@ -300,7 +303,7 @@ impl BrokerError {
 ///
 /// # Errors
 /// Fails when the node cannot be reached or refuses.
-pub async fn form_group(
+pub(crate) async fn form_group(
     broker: impl Into<Target>,
     incarnation: &str,
     members: &[BootstrapMember],
@@ -324,7 +327,7 @@ pub async fn form_group(
 /// A change that a leader is asked to make to its group. Each may be repeated: a change that is already made is refused
 /// or has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum Change {
     /// Add a learner.
     AddLearner(Member),
     /// Remove a learner.
@@ -346,7 +349,7 @@ pub enum Change {
 ///
 /// # Errors
 /// Fails when the node cannot be reached or refuses, for example because it no longer leads.
-pub async fn change(broker: impl Into<Target>, change: &Change) -> Result<(), BrokerError> {
+pub(crate) async fn change(broker: impl Into<Target>, change: &Change) -> Result<(), BrokerError> {
     let change = change.clone();
     ask(
         broker.into(),
@@ -394,7 +397,7 @@ pub async fn change(broker: impl Into<Target>, change: &Change) -> Result<(), Br
 ///
 /// # Errors
 /// Fails when the broker cannot be reached, or refuses with a reason.
-pub async fn promote(
+pub(crate) async fn promote(
     broker: impl Into<Target>,
     incarnation: &str,
     accepted_end: Option<u64>,

@@ -15,7 +15,7 @@ use super::{CALL_TIMEOUT, CONNECT_TIMEOUT, Diagnosis, NodeView, Target, client, 
 /// How often a broker reports even if nothing has changed. Two messages a second per pod cost the operator next to
 /// nothing. Silence thus means a broken stream, and no HTTP/2 ping is needed, which would not detect a hanging broker
 /// anyway.
-pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Silence after which a stream counts as broken: three messages in a row are missing. TCP reports a killed process at
 /// once; this timeout is for nodes that lose power and for frozen processes. A new leader announces itself on its own
@@ -32,14 +32,14 @@ const _: () = assert!(PROGRESS_INTERVAL.as_millis() * 3 <= SILENCE_MAX.as_millis
 
 /// The connection to a pod's broker.
 #[derive(Debug, Clone)]
-pub struct Link {
+pub(crate) struct Link {
     /// Number of the connection: two breaks with the same number are the same break.
-    pub epoch: u64,
+    pub(crate) epoch: u64,
     /// When this state began.
-    pub since: Instant,
+    pub(crate) since: Instant,
     /// When the broker last sent a message.
-    pub heard: Instant,
-    pub state: LinkState,
+    pub(crate) heard: Instant,
+    pub(crate) state: LinkState,
 }
 
 impl Link {
@@ -53,7 +53,7 @@ impl Link {
 
 /// State of a [`Link`].
 #[derive(Debug, Clone)]
-pub enum LinkState {
+pub(crate) enum LinkState {
     /// The first attempt is under way.
     Connecting,
     /// The stream is open; holds the newest status.
@@ -64,7 +64,7 @@ pub enum LinkState {
 
 /// The status stream of one pod. Dropping it closes the stream.
 #[derive(Debug)]
-pub struct StatusStream {
+pub(crate) struct StatusStream {
     link: watch::Receiver<Link>,
     diagnosis: watch::Receiver<Diagnosis>,
     task: JoinHandle<()>,
@@ -73,7 +73,7 @@ pub struct StatusStream {
 impl StatusStream {
     /// Connects to a broker and keeps retrying; `changed` is notified of every change.
     #[must_use]
-    pub fn start(broker: impl Into<Target>, changed: Arc<Notify>) -> Self {
+    pub(crate) fn start(broker: impl Into<Target>, changed: Arc<Notify>) -> Self {
         let (sender, link) = watch::channel(Link {
             epoch: 0,
             since: Instant::now(),
@@ -101,7 +101,7 @@ impl StatusStream {
 
     /// Returns the newest state.
     #[must_use]
-    pub fn link(&self) -> Link {
+    pub(crate) fn link(&self) -> Link {
         self.link.borrow().clone()
     }
 }

@@ -10,9 +10,8 @@ use std::{
 
 use parking_lot::Mutex;
 use raftmq_api::admin::{self, admin_client::AdminClient};
-pub use raftmq_api::admin::{
-    ExponentialRetryPolicy, GroupRetryPolicy, SubscriptionGroupConfig, TopicConfig,
-};
+pub(crate) use raftmq_api::admin::{ExponentialRetryPolicy, GroupRetryPolicy};
+pub use raftmq_api::admin::{SubscriptionGroupConfig, TopicConfig};
 use tonic::{Response, Status};
 
 use super::{
@@ -27,7 +26,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The connections to leaders, by Raft group. The lock is held for map operations only.
 #[derive(Debug, Default)]
-pub struct Leaders {
+pub(crate) struct Leaders {
     open: Mutex<HashMap<GroupId, Leader>>,
     keyring: Keyring,
 }
@@ -35,7 +34,7 @@ pub struct Leaders {
 impl Leaders {
     /// Connects with the keys of `keyring`.
     #[must_use]
-    pub fn new(keyring: Keyring) -> Self {
+    pub(crate) fn new(keyring: Keyring) -> Self {
         Self {
             open: Mutex::default(),
             keyring,
@@ -47,7 +46,7 @@ impl Leaders {
     ///
     /// # Errors
     /// Fails when the address makes no valid endpoint.
-    pub fn at(&self, group: &GroupId, ip: IpAddr) -> Result<Leader, BrokerError> {
+    pub(crate) fn at(&self, group: &GroupId, ip: IpAddr) -> Result<Leader, BrokerError> {
         let address = SocketAddr::new(ip, PORT_HTTP);
         let mut leaders = self.open.lock();
         if let Some(leader) = leaders
@@ -67,7 +66,7 @@ impl Leaders {
     }
 
     /// Closes the connections to a deleted cluster.
-    pub fn forget(&self, namespace: &str, cluster: &str) {
+    pub(crate) fn forget(&self, namespace: &str, cluster: &str) {
         let mut leaders = self.open.lock();
         leaders.retain(|group, _| group.namespace != namespace || group.cluster != cluster);
     }
@@ -75,26 +74,15 @@ impl Leaders {
 
 /// The leader of a Raft group. Clones share its connection.
 #[derive(Debug, Clone)]
-pub struct Leader {
+pub(crate) struct Leader {
     address: SocketAddr,
     pub(super) client: AdminClient<Transport>,
     pub(super) transport: Transport,
 }
 
 impl Leader {
-    /// Returns the configuration of a topic; `None` if it does not exist.
-    ///
-    /// # Errors
-    /// Fails when the broker cannot be reached or refuses.
-    pub async fn topic(&self, topic: &str) -> Result<Option<TopicConfig>, BrokerError> {
-        Ok(self.describe_topic(topic).await?.config)
-    }
-
-    /// Like [`Self::topic`], with what the catalog says of it.
-    pub(crate) async fn describe_topic(
-        &self,
-        topic: &str,
-    ) -> Result<admin::GetTopicResponse, BrokerError> {
+    /// Returns the configuration of a topic, if it exists, with what the catalog says of it.
+    pub(crate) async fn topic(&self, topic: &str) -> Result<admin::GetTopicResponse, BrokerError> {
         let request = admin::GetTopicRequest {
             topic: topic.to_owned(),
         };
@@ -105,7 +93,11 @@ impl Leader {
     ///
     /// # Errors
     /// Fails when the broker cannot be reached or refuses.
-    pub async fn put_topic(&self, topic: &str, config: TopicConfig) -> Result<(), BrokerError> {
+    pub(crate) async fn put_topic(
+        &self,
+        topic: &str,
+        config: TopicConfig,
+    ) -> Result<(), BrokerError> {
         let request = admin::PutTopicRequest {
             topic: topic.to_owned(),
             config: Some(config),
@@ -119,7 +111,7 @@ impl Leader {
     ///
     /// # Errors
     /// Fails when the broker cannot be reached or refuses.
-    pub async fn delete_topic(&self, topic: &str) -> Result<(), BrokerError> {
+    pub(crate) async fn delete_topic(&self, topic: &str) -> Result<(), BrokerError> {
         let request = admin::DeleteTopicRequest {
             topic: topic.to_owned(),
         };
@@ -131,7 +123,10 @@ impl Leader {
     ///
     /// # Errors
     /// Fails when the broker cannot be reached or refuses.
-    pub async fn group(&self, group: &str) -> Result<Option<SubscriptionGroupConfig>, BrokerError> {
+    pub(crate) async fn group(
+        &self,
+        group: &str,
+    ) -> Result<Option<SubscriptionGroupConfig>, BrokerError> {
         let request = admin::GetSubscriptionGroupRequest {
             group: group.to_owned(),
         };
@@ -144,7 +139,7 @@ impl Leader {
     ///
     /// # Errors
     /// Fails when the broker cannot be reached or refuses.
-    pub async fn put_group(
+    pub(crate) async fn put_group(
         &self,
         group: &str,
         config: SubscriptionGroupConfig,
@@ -162,7 +157,7 @@ impl Leader {
     ///
     /// # Errors
     /// Fails when the broker cannot be reached or refuses.
-    pub async fn delete_group(&self, group: &str) -> Result<(), BrokerError> {
+    pub(crate) async fn delete_group(&self, group: &str) -> Result<(), BrokerError> {
         let request = admin::DeleteSubscriptionGroupRequest {
             group: group.to_owned(),
         };

@@ -12,7 +12,7 @@ impl Leader {
     ///
     /// # Errors
     /// Fails when the broker cannot be reached or refuses.
-    pub async fn owner_of_user(&self, name: &str) -> Result<Option<String>, BrokerError> {
+    pub(crate) async fn owner_of_user(&self, name: &str) -> Result<Option<String>, BrokerError> {
         Ok(self.user(name).await?.map(|user| user.owner))
     }
 
@@ -29,7 +29,7 @@ impl Leader {
     ///
     /// # Errors
     /// Fails when the broker cannot be reached or refuses, as it does if the user has another owner.
-    pub async fn put_user(&self, user: User) -> Result<bool, BrokerError> {
+    pub(crate) async fn put_user(&self, user: User) -> Result<bool, BrokerError> {
         let request = admin::PutUserRequest { user: Some(user) };
         let answer = self.answer(self.client.clone().put_user(request)).await?;
         Ok(answer.changed)
@@ -39,7 +39,7 @@ impl Leader {
     ///
     /// # Errors
     /// Fails when the broker cannot be reached or refuses, as it does if the user has another owner.
-    pub async fn delete_user(&self, name: &str, owner: &str) -> Result<(), BrokerError> {
+    pub(crate) async fn delete_user(&self, name: &str, owner: &str) -> Result<(), BrokerError> {
         let request = admin::DeleteUserRequest {
             name: name.to_owned(),
             owner: owner.to_owned(),

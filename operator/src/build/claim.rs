@@ -17,11 +17,11 @@ const OWN_CLASS: &str = "raftmq.io/storage-class";
 
 /// What a claim or a claim template has besides its size.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ClaimSettings {
+pub(crate) struct ClaimSettings {
     /// The storage class.
-    pub class: Option<String>,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
+    pub(crate) class: Option<String>,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) annotations: BTreeMap<String, String>,
 }
 
 impl ClaimSettings {

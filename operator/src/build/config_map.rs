@@ -21,7 +21,7 @@ use crate::validate::ValidCluster;
 
 /// Builds the ConfigMap with the configuration that the brokers of a group share.
 #[must_use]
-pub fn config_map(cluster: &ValidCluster, group: &GroupInput) -> ConfigMap {
+pub(crate) fn config_map(cluster: &ValidCluster, group: &GroupInput) -> ConfigMap {
     let files = BTreeMap::from([(CONFIG_FILE.to_owned(), shared_file(cluster, group))]);
     let name = group.id.config(&hash_of(&serde_json::json!(files)));
     ConfigMap {
@@ -35,7 +35,7 @@ pub fn config_map(cluster: &ValidCluster, group: &GroupInput) -> ConfigMap {
 /// Builds the ConfigMap with a file for each pod, which has the identity of its broker and the addresses of its peers,
 /// and one shared file with the keys that take effect at runtime.
 #[must_use]
-pub fn nodes_map(cluster: &ValidCluster, group: &GroupInput) -> ConfigMap {
+pub(crate) fn nodes_map(cluster: &ValidCluster, group: &GroupInput) -> ConfigMap {
     let address = |(pod, id): &(String, u64)| {
         format!("{}-{}:{PORT_RAFT}", node_name(*id), group.id.pod_host(pod))
     };

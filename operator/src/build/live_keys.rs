@@ -86,7 +86,7 @@ const LIVE_KEYS: [&str; 79] = [
 
 /// Whether a key takes effect at runtime.
 #[must_use]
-pub fn is_live_key(key: &str) -> bool {
+pub(crate) fn is_live_key(key: &str) -> bool {
     LIVE_KEYS.binary_search(&key).is_ok()
 }
 

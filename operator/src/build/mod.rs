@@ -17,55 +17,57 @@ mod stateful_set;
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::ObjectMeta};
 use kube::core::{ApiResource, Resource};
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::archive::{archive_secrets, restore_source};
-pub use self::claim::ClaimSettings;
-pub use self::config_map::{config_map, nodes_map};
-pub use self::live_keys::is_live_key;
-pub use self::network::network_policy;
-pub use self::policy::{disruption_budget, service_account};
-pub use self::services::{external_service, leader_service, namesrv_service, peers_service};
-pub use self::stateful_set::stateful_set;
-
-use crate::names::{ANNOTATION_DESIRED, GroupId, cluster_labels};
-use crate::validate::ValidCluster;
+pub(crate) use self::{
+    archive::{archive_secrets, restore_source},
+    claim::ClaimSettings,
+    config_map::{config_map, nodes_map},
+    live_keys::is_live_key,
+    network::network_policy,
+    policy::{disruption_budget, service_account},
+    services::{external_service, leader_service, namesrv_service, peers_service},
+    stateful_set::stateful_set,
+};
+use crate::{
+    names::{ANNOTATION_DESIRED, GroupId, cluster_labels},
+    validate::ValidCluster,
+};
 
 /// The input for the objects of one group, besides the cluster.
 #[derive(Debug, Clone, PartialEq)]
-pub struct GroupInput {
-    pub id: GroupId,
+pub(crate) struct GroupInput {
+    pub(crate) id: GroupId,
     /// Pod and Raft node id of every member, in the order of the ordinals.
-    pub members: Vec<(String, u64)>,
+    pub(crate) members: Vec<(String, u64)>,
     /// Cluster IP of the leader Service.
-    pub leader_ip: std::net::IpAddr,
+    pub(crate) leader_ip: std::net::IpAddr,
     /// Number of pods at present. May differ from `spec.replicas` while the group grows or shrinks.
-    pub pods: u32,
+    pub(crate) pods: u32,
     /// Size in the claim template of the existing StatefulSet, which cannot be changed in place.
-    pub claim_size: Option<Quantity>,
+    pub(crate) claim_size: Option<Quantity>,
     /// The rest of that template.
-    pub claim_settings: Option<ClaimSettings>,
+    pub(crate) claim_settings: Option<ClaimSettings>,
     /// `externalListeners` of each pod; empty without external listeners.
-    pub external: BTreeMap<String, String>,
+    pub(crate) external: BTreeMap<String, String>,
     /// The pod whose broker continues as the only member, and the incarnation of its data folder.
-    pub survivor: Option<(String, String)>,
+    pub(crate) survivor: Option<(String, String)>,
     /// The same for the broker that restores the group from an archive.
-    pub restorer: Option<(String, String)>,
+    pub(crate) restorer: Option<(String, String)>,
 }
 
 /// An object as it should be.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Desired {
-    pub resource: ApiResource,
-    pub namespace: String,
-    pub name: String,
+pub(crate) struct Desired {
+    pub(crate) resource: ApiResource,
+    pub(crate) namespace: String,
+    pub(crate) name: String,
     /// The whole object, including the annotation with its hash.
-    pub body: Value,
+    pub(crate) body: Value,
 }
 
 impl Desired {
@@ -73,7 +75,7 @@ impl Desired {
     ///
     /// # Errors
     /// Fails when the object cannot be serialized to JSON, which does not happen for built objects.
-    pub fn new<K>(object: &K) -> Result<Self, serde_json::Error>
+    pub(crate) fn new<K>(object: &K) -> Result<Self, serde_json::Error>
     where
         K: Resource<DynamicType = ()> + Serialize,
     {
@@ -92,13 +94,13 @@ impl Desired {
 /// Returns a short hash of a value: the first half of its SHA-256, in hexadecimal. `serde_json` sorts the keys of maps,
 /// so equal values have equal hashes in every release.
 #[must_use]
-pub fn hash_of(value: &Value) -> String {
+pub(crate) fn hash_of(value: &Value) -> String {
     hash_of_text(&value.to_string())
 }
 
 /// Returns the short hash of a text such as a file. Brokers report the files they use by this hash.
 #[must_use]
-pub fn hash_of_text(text: &str) -> String {
+pub(crate) fn hash_of_text(text: &str) -> String {
     hex::encode(&Sha256::digest(text)[..8])
 }
 

@@ -22,7 +22,7 @@ const LABEL_NAMESPACE: &str = "kubernetes.io/metadata.name";
 
 /// Builds the policy of a group; `None` if none is requested. The kubelet can always probe the pods on its node.
 #[must_use]
-pub fn network_policy(cluster: &ValidCluster, group: &GroupId) -> Option<NetworkPolicy> {
+pub(crate) fn network_policy(cluster: &ValidCluster, group: &GroupId) -> Option<NetworkPolicy> {
     let access = cluster.spec.network_policy.as_ref()?;
     let members = pods(group.selector_labels());
     let operators = NetworkPolicyPeer {

@@ -10,7 +10,7 @@ use crate::validate::ValidCluster;
 
 /// Builds the service account. It has no token, because a broker never calls the API server.
 #[must_use]
-pub fn service_account(cluster: &ValidCluster) -> ServiceAccount {
+pub(crate) fn service_account(cluster: &ValidCluster) -> ServiceAccount {
     let annotations = &cluster.spec.service_account_annotations;
     let mut metadata = cluster_metadata(cluster, service_account_name(&cluster.name));
     metadata.annotations = (!annotations.is_empty()).then(|| annotations.clone());
@@ -24,7 +24,10 @@ pub fn service_account(cluster: &ValidCluster) -> ServiceAccount {
 /// Builds the budget that allows one eviction per group at a time. It covers the leader and the master too: both hand
 /// over before they stop. A group of one has no budget, since one that allows nothing would block every drain forever.
 #[must_use]
-pub fn disruption_budget(cluster: &ValidCluster, group: &GroupId) -> Option<PodDisruptionBudget> {
+pub(crate) fn disruption_budget(
+    cluster: &ValidCluster,
+    group: &GroupId,
+) -> Option<PodDisruptionBudget> {
     if cluster.spec.replicas < 2 || !cluster.spec.pod_disruption_budget {
         return None;
     }

@@ -27,7 +27,7 @@ fn port(name: &str, number: u16) -> ServicePort {
 /// Builds the headless Service that gives every pod a DNS name, even before it is ready: a group only becomes ready
 /// once its members find each other.
 #[must_use]
-pub fn peers_service(cluster: &ValidCluster, group: &GroupId) -> Service {
+pub(crate) fn peers_service(cluster: &ValidCluster, group: &GroupId) -> Service {
     Service {
         metadata: group_metadata(cluster, group, group.peers()),
         spec: Some(ServiceSpec {
@@ -48,7 +48,7 @@ pub fn peers_service(cluster: &ValidCluster, group: &GroupId) -> Service {
 /// Builds the leader Service. It has no selector, so that no other controller publishes endpoints. `recorded` is the
 /// address that the Service had before it was deleted; brokers and clients still use it.
 #[must_use]
-pub fn leader_service(
+pub(crate) fn leader_service(
     cluster: &ValidCluster,
     group: &GroupId,
     recorded: Option<IpAddr>,
@@ -73,7 +73,7 @@ pub fn leader_service(
 /// if `is_dark`, which means that none is ready. A broker is ready only while its group has a leader, but its name
 /// server serves every group.
 #[must_use]
-pub fn namesrv_service(cluster: &ValidCluster, group: &GroupId, is_dark: bool) -> Service {
+pub(crate) fn namesrv_service(cluster: &ValidCluster, group: &GroupId, is_dark: bool) -> Service {
     Service {
         metadata: cluster_metadata(cluster, namesrv(&cluster.name)),
         spec: Some(ServiceSpec {
@@ -92,7 +92,7 @@ pub fn namesrv_service(cluster: &ValidCluster, group: &GroupId, is_dark: bool) -
 /// needs only one load balancer. It has no selector either; `endpoints` writes its slices too. `pods` is the number of
 /// pods that the group should have.
 #[must_use]
-pub fn external_service(
+pub(crate) fn external_service(
     cluster: &ValidCluster,
     group: &GroupId,
     listener: &Listener,

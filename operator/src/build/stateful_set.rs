@@ -21,7 +21,11 @@ const REVISIONS: i32 = 5;
 
 /// Builds the StatefulSet of a group, whose pods start with `config`.
 #[must_use]
-pub fn stateful_set(cluster: &ValidCluster, group: &GroupInput, config: &ConfigMap) -> StatefulSet {
+pub(crate) fn stateful_set(
+    cluster: &ValidCluster,
+    group: &GroupInput,
+    config: &ConfigMap,
+) -> StatefulSet {
     let config = config.metadata.name.clone().unwrap_or_default();
     let mut template = pod::template(cluster, &group.id, config);
     security::secure(&mut template, cluster, &group.id);

@@ -26,7 +26,10 @@ fn two_groups() -> ValidCluster {
 fn input(cluster: &ValidCluster, at: usize) -> GroupInput {
     let id = cluster.groups[at].clone();
     GroupInput {
-        members: cluster.pods(&id).zip(1..).collect(),
+        members: (0..cluster.spec.replicas)
+            .map(|ordinal| id.pod(ordinal))
+            .zip(1..)
+            .collect(),
         leader_ip: "10.96.0.7".parse().unwrap(),
         pods: cluster.spec.replicas,
         claim_size: None,

@@ -43,54 +43,54 @@ const NAME_LENGTH_MAX: usize = 100;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-pub struct RaftBackupSpec {
+pub(crate) struct RaftBackupSpec {
     /// The RaftCluster to back up.
-    pub cluster_ref: ClusterRef,
+    pub(crate) cluster_ref: ClusterRef,
 
     /// When further backups follow the first, which is made at once. A cron expression in UTC, such as `30 2 * * *` or
     /// `@daily`. When absent, there is only one backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
-    pub schedule: Option<String>,
+    pub(crate) schedule: Option<String>,
 
     /// How long each backup is kept; 0 is until you delete it from the archive. A change applies to later backups.
     /// Unit: hours.
     #[serde(default = "default_keep_hours")]
     #[schemars(range(min = 0, max = KEEP_HOURS_MAX), extend("format" = "int32"))]
-    pub keep_hours: u32,
+    pub(crate) keep_hours: u32,
 
     /// When true, no backups are made. If one was missed, it is made as soon as this is false again.
     #[serde(default)]
-    pub suspend: bool,
+    pub(crate) suspend: bool,
 }
 
 /// Status of a `RaftBackup`.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct RaftBackupStatus {
+pub(crate) struct RaftBackupStatus {
     /// Generation of the specification that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
+    pub(crate) observed_generation: Option<i64>,
     /// When the newest complete backup was due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_schedule_time: Option<Time>,
+    pub(crate) last_schedule_time: Option<Time>,
     /// When the next backup is due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next_schedule_time: Option<Time>,
+    pub(crate) next_schedule_time: Option<Time>,
     /// The backups that all groups have and that have not expired, the newest first. At most 100 are listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Atomic)]
-    pub backups: Vec<CompletedBackup>,
+    pub(crate) backups: Vec<CompletedBackup>,
     /// Ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".to_owned()]))]
-    pub conditions: Vec<Condition>,
+    pub(crate) conditions: Vec<Condition>,
 }
 
 impl RaftBackupStatus {
     /// Returns condition Ready.
     #[must_use]
-    pub fn ready(&self) -> Option<&Condition> {
+    pub(crate) fn ready(&self) -> Option<&Condition> {
         let mut conditions = self.conditions.iter();
         conditions.find(|condition| condition.type_ == "Ready")
     }
@@ -99,14 +99,14 @@ impl RaftBackupStatus {
 /// A backup that every group has.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct CompletedBackup {
+pub(crate) struct CompletedBackup {
     /// What `restoreFrom.backupName` of a RaftCluster takes.
-    pub name: String,
+    pub(crate) name: String,
     /// When the first group made it. It has everything that was acknowledged before.
-    pub time: Time,
+    pub(crate) time: Time,
     /// When the first group deletes it; absent if it is kept for ever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires: Option<Time>,
+    pub(crate) expires: Option<Time>,
 }
 
 fn default_keep_hours() -> u32 {

@@ -15,16 +15,16 @@ pub(crate) const LANE_OPENED: &str = "LaneOpened";
 /// The RaftCluster that it belongs to.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct ClusterRef {
+pub(crate) struct ClusterRef {
     /// Name of a RaftCluster in the same namespace. It cannot be changed.
     #[schemars(length(min = 1, max = CLUSTER_NAME_LENGTH_MAX))]
     #[x_kube(validation = rules::cluster_stays())]
-    pub name: String,
+    pub(crate) name: String,
 }
 
 /// What happens to it on the brokers when the resource is deleted.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum DeletionPolicy {
+pub(crate) enum DeletionPolicy {
     /// It is kept.
     #[default]
     Retain,
@@ -35,37 +35,37 @@ pub enum DeletionPolicy {
 /// What the operator reports about a topic or a consumer group.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct DeclaredStatus {
+pub(crate) struct DeclaredStatus {
     /// Generation of the specification that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
+    pub(crate) observed_generation: Option<i64>,
     /// Name that brokers and clients know it by.
     #[serde(default)]
-    pub name: String,
+    pub(crate) name: String,
     /// Broker names that have it as specified, out of all broker names of the cluster, such as `2/2`.
     #[serde(default)]
-    pub applied: String,
+    pub(crate) applied: String,
     /// Broker names that it was applied to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".to_owned()]))]
-    pub brokers: Vec<AppliedTo>,
+    pub(crate) brokers: Vec<AppliedTo>,
     /// Ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".to_owned()]))]
-    pub conditions: Vec<Condition>,
+    pub(crate) conditions: Vec<Condition>,
 }
 
 impl DeclaredStatus {
     /// Returns condition Ready.
     #[must_use]
-    pub fn ready(&self) -> Option<&Condition> {
+    pub(crate) fn ready(&self) -> Option<&Condition> {
         let mut conditions = self.conditions.iter();
         conditions.find(|condition| condition.type_ == "Ready")
     }
 
     /// Whether condition Ready is true.
     #[must_use]
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.ready().is_some_and(|ready| ready.status == "True")
     }
 }
@@ -73,9 +73,9 @@ impl DeclaredStatus {
 /// A broker name that it was applied to.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct AppliedTo {
+pub(crate) struct AppliedTo {
     /// The broker name: a group of the RaftCluster.
-    pub name: String,
+    pub(crate) name: String,
     /// Generation of the specification that it has.
-    pub generation: i64,
+    pub(crate) generation: i64,
 }

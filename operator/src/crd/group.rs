@@ -11,7 +11,7 @@ use super::rules;
 use super::{ClusterRef, DeclaredStatus, DeletionPolicy, TOPIC_NAME_LENGTH_MAX};
 
 /// Longest name of a consumer group. Unit: characters. Source: RocketMQ, whose retry topics contain the name.
-pub const GROUP_NAME_LENGTH_MAX: usize = 120;
+pub(crate) const GROUP_NAME_LENGTH_MAX: usize = 120;
 
 /// Largest number of queues of a retry topic per broker name; RocketMQ's retry topics have one.
 const RETRY_QUEUES_MAX: i32 = 1_024;
@@ -60,59 +60,59 @@ const MARK_LENGTH_MAX: usize = 128;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-pub struct RaftGroupSpec {
+pub(crate) struct RaftGroupSpec {
     /// The RaftCluster whose messages the group consumes.
-    pub cluster_ref: ClusterRef,
+    pub(crate) cluster_ref: ClusterRef,
 
     /// Name of the group: letters, digits, `%`, `|`, `_` and `-`. Defaults to the name of the resource. It cannot be
     /// changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = GROUP_NAME_LENGTH_MAX))]
     #[x_kube(validation = rules::legal_characters("groupName"))]
-    pub group_name: Option<String>,
+    pub(crate) group_name: Option<String>,
 
     /// Whether the group receives messages. True for a new group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consume_enable: Option<bool>,
+    pub(crate) consume_enable: Option<bool>,
 
     /// Whether its members may consume in broadcasting mode, where each member receives every message. True for a new
     /// group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consume_broadcast_enable: Option<bool>,
+    pub(crate) consume_broadcast_enable: Option<bool>,
 
     /// Whether the group consumes in order. False for a new group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consume_message_orderly: Option<bool>,
+    pub(crate) consume_message_orderly: Option<bool>,
 
     /// Queues of the retry topic, on each broker name. A new group has 1. With 0, messages that it fails to consume are
     /// dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = RETRY_QUEUES_MAX))]
-    pub retry_queue_nums: Option<i32>,
+    pub(crate) retry_queue_nums: Option<i32>,
 
     /// Retries of a message before it becomes a dead letter. A new group has 16.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
-    pub retry_max_times: Option<i32>,
+    pub(crate) retry_max_times: Option<i32>,
 
     /// Delays between retries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub group_retry_policy: Option<GroupRetryPolicy>,
+    pub(crate) group_retry_policy: Option<GroupRetryPolicy>,
 
     /// Attributes, such as `lite.bind.topic`. The brokers keep their values for all others. Those that begin with
     /// `lane.` belong to the brokers, and are ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "attributes_schema")]
-    pub attributes: BTreeMap<String, String>,
+    pub(crate) attributes: BTreeMap<String, String>,
 
     /// Makes the group a lane, which gets the marked messages of a base group in its place. A group that has consumed
     /// before gives up its backlog. Removing this field or the resource closes the lane.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lane: Option<Lane>,
+    pub(crate) lane: Option<Lane>,
 
     /// What happens to the group, its offsets, retries and dead letters when this resource is deleted.
     #[serde(default)]
-    pub deletion_policy: DeletionPolicy,
+    pub(crate) deletion_policy: DeletionPolicy,
 }
 
 fn attributes_schema(_: &mut SchemaGenerator) -> Schema {
@@ -126,27 +126,27 @@ fn attributes_schema(_: &mut SchemaGenerator) -> Schema {
 /// The base and the mark of a lane. A change closes the lane, and opens it again once it has ended.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct Lane {
+pub(crate) struct Lane {
     /// The group that gets all other messages, by the name that its consumers use.
     #[schemars(length(min = 1, max = GROUP_NAME_LENGTH_MAX))]
     #[x_kube(validation = rules::legal_characters("base"))]
-    pub base: String,
+    pub(crate) base: String,
     /// Messages whose property has this value belong to the lane.
-    pub mark: LaneMark,
+    pub(crate) mark: LaneMark,
 }
 
 /// A property of messages, with its value.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct LaneMark {
+pub(crate) struct LaneMark {
     /// Name of the property, such as `env`. All lanes of a base have the same.
     #[schemars(length(min = 1, max = MARK_LENGTH_MAX))]
     #[x_kube(validation = rules::mark_property())]
-    pub property: String,
+    pub(crate) property: String,
     /// Its value, such as `gray`.
     #[schemars(length(min = 1, max = MARK_LENGTH_MAX))]
     #[x_kube(validation = rules::mark_value())]
-    pub value: String,
+    pub(crate) value: String,
 }
 
 /// Delays between retries. Set one of the two fields. The policy applies to clients of RocketMQ's gRPC protocol;
@@ -154,27 +154,27 @@ pub struct LaneMark {
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[x_kube(validation = rules::one_policy())]
 #[serde(rename_all = "camelCase")]
-pub struct GroupRetryPolicy {
+pub(crate) struct GroupRetryPolicy {
     /// The delay before each retry, in order. Unit: ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = PAUSES_MAX), inner(range(min = 1)))]
-    pub customized: Option<Vec<i64>>,
+    pub(crate) customized: Option<Vec<i64>>,
     /// Delays that grow exponentially.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub exponential: Option<ExponentialRetryPolicy>,
+    pub(crate) exponential: Option<ExponentialRetryPolicy>,
 }
 
 /// Delays that grow exponentially.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct ExponentialRetryPolicy {
+pub(crate) struct ExponentialRetryPolicy {
     /// First delay. Unit: ms.
     #[schemars(range(min = 1))]
-    pub initial: i64,
+    pub(crate) initial: i64,
     /// Longest delay. Unit: ms.
     #[schemars(range(min = 1))]
-    pub max: i64,
+    pub(crate) max: i64,
     /// Factor by which each delay is longer than the one before.
     #[schemars(range(min = 1))]
-    pub multiplier: i64,
+    pub(crate) multiplier: i64,
 }

@@ -13,7 +13,7 @@ mod inherited;
 mod listener;
 mod mode;
 mod network;
-pub mod rules;
+pub(crate) mod rules;
 mod security;
 mod status;
 mod topic;
@@ -21,55 +21,53 @@ mod user;
 
 use std::collections::BTreeMap;
 
+pub use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::{CustomResource, KubeSchema};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-pub use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-
-pub use self::archive::{ArchiveStatus, Backup, RestoreFrom, RestorePhase, RestoreStatus};
-pub use self::backup::{CompletedBackup, RaftBackup, RaftBackupSpec, RaftBackupStatus};
-pub(crate) use self::declared::LANE_OPENED;
-pub use self::declared::{AppliedTo, ClusterRef, DeclaredStatus, DeletionPolicy};
 pub use self::files::definitions;
-pub use self::group::{
-    ExponentialRetryPolicy, GROUP_NAME_LENGTH_MAX, GroupRetryPolicy, Lane, LaneMark, RaftGroup,
-    RaftGroupSpec,
-};
-pub use self::inherited::InheritedMetadata;
-pub use self::listener::{
-    GrpcListener, LISTENER_NAME_LENGTH_MAX, LISTENERS_MAX, Listener, ListenerKind, SharedListener,
-};
-pub use self::mode::{Mode, Replication};
-pub use self::network::{IpFamilyPolicy, NetworkAccess};
-pub use self::security::{Auth, AuthMode, IssuerRef, SecurityStatus, Tls, TlsMode, TlsStage};
-pub use self::status::{
-    Bootstrap, BootstrapMember, DrainPhase, GroupStatus, GrpcListenerStatus, ListenerStatus,
-    MemberRole, MemberStatus, MovePhase, RaftClusterStatus, Recovery, Restart,
-    SharedListenerStatus, Summary, VolumeMove,
-};
-pub use self::topic::{RaftTopic, RaftTopicSpec, TOPIC_NAME_LENGTH_MAX};
-pub use self::user::{
-    Decision, KeyRotation, KeyRotationPhase, KeyRotationStatus, Permission, PermissionAction,
-    RaftUser, RaftUserSpec, RaftUserStatus,
+pub(crate) use self::{
+    archive::{ArchiveStatus, Backup, RestoreFrom, RestorePhase, RestoreStatus},
+    backup::{CompletedBackup, RaftBackup, RaftBackupStatus},
+    declared::{AppliedTo, ClusterRef, DeclaredStatus, DeletionPolicy, LANE_OPENED},
+    group::{GroupRetryPolicy, RaftGroup, RaftGroupSpec},
+    inherited::InheritedMetadata,
+    listener::{
+        GrpcListener, LISTENER_NAME_LENGTH_MAX, LISTENERS_MAX, Listener, ListenerKind,
+        SharedListener,
+    },
+    mode::{Mode, Replication},
+    network::{IpFamilyPolicy, NetworkAccess},
+    security::{Auth, AuthMode, IssuerRef, SecurityStatus, Tls, TlsMode, TlsStage},
+    status::{
+        Bootstrap, BootstrapMember, DrainPhase, GroupStatus, GrpcListenerStatus, ListenerStatus,
+        MemberRole, MemberStatus, MovePhase, RaftClusterStatus, Recovery, Restart,
+        SharedListenerStatus, Summary, VolumeMove,
+    },
+    topic::{RaftTopic, RaftTopicSpec, TOPIC_NAME_LENGTH_MAX},
+    user::{
+        Decision, KeyRotation, KeyRotationPhase, KeyRotationStatus, Permission, RaftUser,
+        RaftUserStatus,
+    },
 };
 
 /// Largest number of groups in a cluster. Clients keep a connection to the leader of each group, and the operator keeps
 /// a status stream to each of its pods.
-pub const GROUPS_MAX: usize = 32;
+pub(crate) const GROUPS_MAX: usize = 32;
 
 /// Longest name of a group. Unit: characters.
 const GROUP_NAME_LENGTH: usize = 20;
 
 /// Largest number of brokers in a group.
-pub const REPLICAS_MAX: u32 = 9;
+pub(crate) const REPLICAS_MAX: u32 = 9;
 
 /// Largest number of user keys in `spec.config`. RocketMQ 5.5.0 has about three hundred keys, far more than anyone
 /// sets.
-pub const CONFIG_KEYS_MAX: usize = 128;
+pub(crate) const CONFIG_KEYS_MAX: usize = 128;
 
 /// Longest value of a user key. Unit: characters.
-pub const CONFIG_VALUE_LENGTH_MAX: usize = 1024;
+pub(crate) const CONFIG_VALUE_LENGTH_MAX: usize = 1024;
 
 /// Longest `spec.replaceLostAfterMinutes`: a week. Beyond that, the decision is better left to a person.
 const REPLACE_MINUTES_MAX: u32 = 7 * 24 * 60;
@@ -134,25 +132,25 @@ const REPLACE_MINUTES_MAX: u32 = 7 * 24 * 60;
     )
 )]
 #[serde(rename_all = "camelCase")]
-pub struct RaftClusterSpec {
+pub(crate) struct RaftClusterSpec {
     /// `Raft`: the brokers of a group elect a leader, and a new one when it fails. `MasterSlave`: each group has a
     /// master, at first its pod 0, and slaves that copy it; when the master fails, you choose the slave that replaces
     /// it. It cannot be changed.
     #[serde(default)]
-    pub mode: Mode,
+    pub(crate) mode: Mode,
 
     /// When a master acknowledges a message, in mode `MasterSlave`. `Sync`, the default: once a slave has it too, as
     /// long as one is in sync, like RocketMQ's SYNC_MASTER; `inSyncReplicas` in `config` asks for more. `Async`: once
     /// the master has it, like ASYNC_MASTER. A change does not restart brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replication: Option<Replication>,
+    pub(crate) replication: Option<Replication>,
 
     /// Brokers in each group: 1, 3, 5, 7 or 9. Fewer than half of them may fail at a time. A change adds or removes
     /// members while the group serves; `kubectl scale` changes it too. In mode `MasterSlave`, the master and its
     /// slaves: 1 to 9.
     #[serde(default = "default_replicas")]
     #[schemars(schema_with = "replicas_schema")]
-    pub replicas: u32,
+    pub(crate) replicas: u32,
 
     /// Raft groups. Each has its own leader, queues and volumes; RocketMQ calls a group a broker name. Topics are
     /// spread over all groups. Groups can be added, and removed once they are drained. The first group cannot be
@@ -163,14 +161,14 @@ pub struct RaftClusterSpec {
         merge_strategy = kube::core::ListMerge::Map(vec!["name".to_owned()]),
         validation = rules::first_group_stays()
     )]
-    pub groups: Vec<Group>,
+    pub(crate) groups: Vec<Group>,
 
     /// Volume of each broker.
-    pub storage: Storage,
+    pub(crate) storage: Storage,
 
     /// Image of the brokers.
     #[serde(default, skip_serializing_if = "Image::is_default")]
-    pub image: Image,
+    pub(crate) image: Image,
 
     /// Keys of RocketMQ's broker.conf, such as `fileReservedTime` or `flushDiskType`. Values are strings. Some keys
     /// take effect while brokers run; for the others, the brokers restart one after the other, the leader last.
@@ -178,21 +176,21 @@ pub struct RaftClusterSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "config_schema")]
     #[x_kube(validation = rules::config_keys(), validation = rules::config_values(), validation = rules::config_not_owned())]
-    pub config: BTreeMap<String, String>,
+    pub(crate) config: BTreeMap<String, String>,
 
     /// Timing of leader election.
     #[serde(default)]
     #[x_kube(validation = rules::heartbeats_fit(), validation = rules::timeouts_differ())]
-    pub raft: RaftTiming,
+    pub(crate) raft: RaftTiming,
 
     /// Where clients find the brokers.
     #[serde(default)]
-    pub name_server: NameServer,
+    pub(crate) name_server: NameServer,
 
     /// Name servers that exist already, such as RocketMQ's. The brokers register there too, so that clients keep their
     /// `namesrvAddr`. A change restarts the brokers, one after the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub existing_name_servers: Option<ExistingNameServers>,
+    pub(crate) existing_name_servers: Option<ExistingNameServers>,
 
     /// Listeners for clients outside of Kubernetes. Clients inside do not need them. `status.listeners` has what
     /// outside clients set as namesrvAddr. A change does not restart brokers.
@@ -203,7 +201,7 @@ pub struct RaftClusterSpec {
         validation = rules::listener_ports_differ(),
         validation = rules::ranges_are_of_balancers()
     )]
-    pub listeners: Vec<Listener>,
+    pub(crate) listeners: Vec<Listener>,
 
     /// Listeners for gRPC clients outside of Kubernetes. Each is one Service, however many groups there are.
     /// `status.grpcListeners` has their endpoints. A change does not restart brokers.
@@ -213,38 +211,38 @@ pub struct RaftClusterSpec {
         merge_strategy = kube::core::ListMerge::Map(vec!["name".to_owned()]),
         validation = rules::ranges_are_of_balancers()
     )]
-    pub grpc_listeners: Vec<GrpcListener>,
+    pub(crate) grpc_listeners: Vec<GrpcListener>,
 
     /// One Service for all groups and both protocols, for clients outside of Kubernetes; `{}` is a load balancer with
     /// port 8080. `status.sharedListener` has its address. A change does not restart brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::shared_node_ports())]
-    pub shared_listener: Option<SharedListener>,
+    pub(crate) shared_listener: Option<SharedListener>,
 
     /// IP families of the Services for clients, as in a Service. `SingleStack` is the first family of the Kubernetes
     /// cluster, IPv4 or IPv6. A change may restart the brokers, one after the other.
     #[serde(default)]
-    pub ip_family_policy: IpFamilyPolicy,
+    pub(crate) ip_family_policy: IpFamilyPolicy,
 
     /// Any time, such as `2026-01-31T12:00:00Z`. When it changes, all brokers restart one after the other, the leader
     /// last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
-    pub restarted_at: Option<String>,
+    pub(crate) restarted_at: Option<String>,
 
     /// When true, the operator changes nothing in this cluster, but still publishes leaders.
     #[serde(default)]
-    pub paused: bool,
+    pub(crate) paused: bool,
 
     /// When true, all brokers are stopped and every volume is kept, even if `storage.whenScaled` is `Delete`. When it
     /// is false again, they continue with their data.
     #[serde(default)]
-    pub hibernate: bool,
+    pub(crate) hibernate: bool,
 
     /// When true, the API server refuses to delete this RaftCluster, by an admission policy of the operator's chart. It
     /// is still deleted together with its namespace.
     #[serde(default)]
-    pub deletion_protection: bool,
+    pub(crate) deletion_protection: bool,
 
     /// Replaces a broker whose disk or node has been lost for this long: its volume is deleted, and a new member copies
     /// everything from the others. One at a time, and only while the others can do without it. A node counts as lost
@@ -252,84 +250,84 @@ pub struct RaftClusterSpec {
     /// volume. When absent, you decide. Unit: minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = REPLACE_MINUTES_MAX), extend("format" = "int32"))]
-    pub replace_lost_after_minutes: Option<u32>,
+    pub(crate) replace_lost_after_minutes: Option<u32>,
 
     /// With several groups: moves leaders until they are spread over nodes and zones. One at a time, and only while
     /// every broker is healthy and nothing else is changing. It has no effect in mode `MasterSlave`.
     #[serde(default = "enabled")]
-    pub balance_leaders: bool,
+    pub(crate) balance_leaders: bool,
 
     /// A small second container in each pod keeps the port open on which clients look for the leader, so that no send
     /// is refused while the process of a leader restarts. Set it to false for an image whose brokers are too old to
     /// support it.
     #[serde(default = "enabled")]
-    pub port_keeper: bool,
+    pub(crate) port_keeper: bool,
 
     /// A PodDisruptionBudget for each group, so that the drain of a node takes one broker at a time. Set it to false
     /// where budgets are forbidden; drains may then stop several brokers at once.
     #[serde(default = "enabled")]
-    pub pod_disruption_budget: bool,
+    pub(crate) pod_disruption_budget: bool,
 
     /// Before it stops a broker or changes the template of its pod, the operator checks that Kubernetes will admit the
     /// new pod. Set it to false only where a rule refuses the operator's dry run, but not the pods of StatefulSets.
     #[serde(default = "enabled")]
-    pub admission_check: bool,
+    pub(crate) admission_check: bool,
 
     /// Labels and annotations of every object of this cluster, including pods, volume claims and Secrets. A change
     /// restarts the brokers, one after the other.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
-    pub inherited_metadata: InheritedMetadata,
+    pub(crate) inherited_metadata: InheritedMetadata,
 
     /// Limits who may reach the brokers, by a NetworkPolicy for each group. `{}` leaves the ports for clients open and
     /// closes the others. The network plugin of the Kubernetes cluster must enforce such policies. When absent, there
     /// are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub network_policy: Option<NetworkAccess>,
+    pub(crate) network_policy: Option<NetworkAccess>,
 
     /// TLS for clients and between brokers. `{}` requires it, with certificates that the operator issues and renews;
     /// applications find the CA in the ConfigMap `NAME-ca`. A running cluster gets there step by step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::one_certificate_source())]
-    pub tls: Option<Tls>,
+    pub(crate) tls: Option<Tls>,
 
     /// Users and permissions. `{}` refuses every request without a user that may make it. A running cluster gets there
     /// step by step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub auth: Option<Auth>,
+    pub(crate) auth: Option<Auth>,
 
     /// Continuous backup to object storage, from which the cluster can be restored to any moment. The archive stays
     /// when the RaftCluster is deleted. A change restarts the brokers, one after the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<Backup>,
+    pub(crate) backup: Option<Backup>,
 
     /// Fills new groups from an archive or an import; `{}` restores everything in that of `backup`. It never touches a group that
     /// has data. A change restarts the brokers, one after the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::one_restore_point(), validation = rules::import_is_alone())]
-    pub restore_from: Option<RestoreFrom>,
+    pub(crate) restore_from: Option<RestoreFrom>,
 
     /// Annotations of the brokers' ServiceAccount `NAME-broker`, such as those that give it a workload identity. A
     /// change restarts the brokers, one after the other.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels_schema")]
     #[x_kube(validation = rules::labels_not_owned())]
-    pub service_account_annotations: BTreeMap<String, String>,
+    pub(crate) service_account_annotations: BTreeMap<String, String>,
 
     /// Merged into the pods that the operator builds, as a strategic merge patch: containers, volumes and environment
     /// variables by name, and `null` removes a field. The container of the broker is called `broker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pod_template: Option<PodTemplate>,
+    pub(crate) pod_template: Option<PodTemplate>,
 }
 
 /// A Raft group.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = rules::broker_name_stays())]
-pub struct Group {
+pub(crate) struct Group {
     /// Name of the group: RocketMQ's broker name, and part of the names of its pods.
     #[schemars(length(min = 1, max = GROUP_NAME_LENGTH))]
     #[x_kube(validation = rules::group_name())]
-    pub name: String,
+    pub(crate) name: String,
 
     /// The broker name, if it must be one that `name` cannot be, such as that of the RocketMQ group `RaftNode00` that is
     /// imported. It cannot be changed.
@@ -338,57 +336,57 @@ pub struct Group {
         length(min = 1, max = 127),
         regex(pattern = "^[A-Za-z0-9][-._A-Za-z0-9]*$")
     )]
-    pub broker_name: Option<String>,
+    pub(crate) broker_name: Option<String>,
 
     /// When true, the group takes no new messages, and consumers finish those that it has. Producers are directed to
     /// other groups first. Once `status.groups` says `Drained`, the group may be removed. False puts it back into
     /// service.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub drain: bool,
+    pub(crate) drain: bool,
 }
 
 /// Volume of each broker.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq)]
 #[serde(rename_all = "camelCase")]
-pub struct Storage {
+pub(crate) struct Storage {
     /// Size of the volume, such as `100Gi`. Messages are kept until `fileReservedTime` is over or the volume is nearly
     /// full. It can grow while the brokers run, if the storage class allows it; if not, it may be set back to
     /// `status.volumeSize`. For a size below that, the brokers are replaced one by one.
     #[schemars(schema_with = "size_schema")]
     #[x_kube(validation = rules::size_suffices())]
-    pub size: Quantity,
+    pub(crate) size: Quantity,
 
     /// Storage class of the volumes. Defaults to the default class of the Kubernetes cluster. For another class, the
     /// brokers are replaced one by one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
-    pub storage_class_name: Option<String>,
+    pub(crate) storage_class_name: Option<String>,
 
     /// What happens to the volume of a broker that is removed, because `replicas` is lowered or its group is removed.
     /// The remaining brokers have all messages, and a removed group was drained.
     #[serde(default)]
-    pub when_scaled: WhenScaled,
+    pub(crate) when_scaled: WhenScaled,
 
     /// What happens to all volumes when the RaftCluster is deleted. With `Delete`, all messages are deleted too.
     #[serde(default)]
-    pub when_deleted: WhenScaled,
+    pub(crate) when_deleted: WhenScaled,
 
     /// Additional labels of the volume claims. A change does not restart brokers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels_schema")]
     #[x_kube(validation = rules::labels_not_owned())]
-    pub labels: BTreeMap<String, String>,
+    pub(crate) labels: BTreeMap<String, String>,
 
     /// Additional annotations of the volume claims. A change does not restart brokers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels_schema")]
     #[x_kube(validation = rules::labels_not_owned())]
-    pub annotations: BTreeMap<String, String>,
+    pub(crate) annotations: BTreeMap<String, String>,
 }
 
 /// What happens to a volume that is no longer needed.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum WhenScaled {
+pub(crate) enum WhenScaled {
     /// It is kept, and used again when `replicas` grows, or the group or the RaftCluster comes back.
     #[default]
     Retain,
@@ -399,7 +397,7 @@ pub enum WhenScaled {
 impl WhenScaled {
     /// Returns the value as Kubernetes spells it.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Retain => "Retain",
             Self::Delete => "Delete",
@@ -410,22 +408,22 @@ impl WhenScaled {
 /// Image of the brokers.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct Image {
+pub(crate) struct Image {
     /// Full name with tag or digest. Defaults to the image that the operator was installed with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     #[x_kube(validation = rules::image_name())]
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
 
     /// When a node pulls the image. Defaults to Kubernetes' own rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pull_policy: Option<PullPolicy>,
+    pub(crate) pull_policy: Option<PullPolicy>,
 
     /// Names of Secrets for pulling the image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 253)))]
     #[x_kube(merge_strategy = kube::core::ListMerge::Set)]
-    pub pull_secrets: Vec<String>,
+    pub(crate) pull_secrets: Vec<String>,
 }
 
 impl Image {
@@ -436,7 +434,7 @@ impl Image {
 
 /// When a node pulls an image.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PullPolicy {
+pub(crate) enum PullPolicy {
     /// Before every start.
     Always,
     /// When the node does not have it.
@@ -448,7 +446,7 @@ pub enum PullPolicy {
 impl PullPolicy {
     /// Returns the value as Kubernetes spells it.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Always => "Always",
             Self::IfNotPresent => "IfNotPresent",
@@ -460,16 +458,16 @@ impl PullPolicy {
 /// Timing of leader election. The defaults suit nodes in one data centre.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
-pub struct RaftTiming {
+pub(crate) struct RaftTiming {
     /// Time between heartbeats of a leader. Unit: ms.
     #[schemars(range(min = 5, max = 10_000), extend("format" = "int32"))]
-    pub heartbeat_ms: u32,
+    pub(crate) heartbeat_ms: u32,
     /// Shortest time without a heartbeat after which a broker asks for votes. Unit: ms.
     #[schemars(range(min = 10, max = 60_000), extend("format" = "int32"))]
-    pub election_timeout_min_ms: u32,
+    pub(crate) election_timeout_min_ms: u32,
     /// Longest time without a heartbeat after which a broker asks for votes. Unit: ms.
     #[schemars(range(min = 10, max = 120_000), extend("format" = "int32"))]
-    pub election_timeout_max_ms: u32,
+    pub(crate) election_timeout_max_ms: u32,
 }
 
 impl Default for RaftTiming {
@@ -486,22 +484,22 @@ impl Default for RaftTiming {
 /// Where clients find the brokers.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase", default)]
-pub struct NameServer {
+pub(crate) struct NameServer {
     /// `Embedded`: inside the brokers of the first group, behind one Service.
-    pub mode: NameServerMode,
+    pub(crate) mode: NameServerMode,
 }
 
 /// Name servers of another installation. Brokers call them without TLS and without credentials.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct ExistingNameServers {
+pub(crate) struct ExistingNameServers {
     /// `HOST:PORT` of each.
     #[schemars(
         length(min = 1, max = 16),
         inner(length(max = 259), regex(pattern = r"^[^\s;,]+:[0-9]{1,5}$"))
     )]
     #[x_kube(merge_strategy = kube::core::ListMerge::Set)]
-    pub addresses: Vec<String>,
+    pub(crate) addresses: Vec<String>,
 
     /// The `brokerClusterName` under which the brokers appear there. Defaults to the name of this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -509,18 +507,18 @@ pub struct ExistingNameServers {
         length(min = 1, max = 127),
         regex(pattern = "^[A-Za-z0-9][-._A-Za-z0-9]*$")
     )]
-    pub cluster_name: Option<String>,
+    pub(crate) cluster_name: Option<String>,
 
     /// One of `spec.listeners`, whose addresses are registered, for clients outside of Kubernetes. When absent, clients
     /// get addresses that work only inside.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = LISTENER_NAME_LENGTH_MAX))]
-    pub listener: Option<String>,
+    pub(crate) listener: Option<String>,
 }
 
 /// Where the name servers run.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum NameServerMode {
+pub(crate) enum NameServerMode {
     /// Inside the brokers of the first group.
     #[default]
     Embedded,
@@ -529,30 +527,30 @@ pub enum NameServerMode {
 /// What is merged into the pods that the operator builds.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct PodTemplate {
+pub(crate) struct PodTemplate {
     /// Labels and annotations of the pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub metadata: Option<PodMetadata>,
+    pub(crate) metadata: Option<PodMetadata>,
     /// Any field of a pod's `spec`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "free_form_schema")]
-    pub spec: Option<serde_json::Value>,
+    pub(crate) spec: Option<serde_json::Value>,
 }
 
 /// Labels and annotations of the pods.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct PodMetadata {
+pub(crate) struct PodMetadata {
     /// Additional labels. Those of the operator cannot be replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels_schema")]
     #[x_kube(validation = rules::labels_not_owned())]
-    pub labels: BTreeMap<String, String>,
+    pub(crate) labels: BTreeMap<String, String>,
     /// Additional annotations.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels_schema")]
     #[x_kube(validation = rules::labels_not_owned())]
-    pub annotations: BTreeMap<String, String>,
+    pub(crate) annotations: BTreeMap<String, String>,
 }
 
 fn default_replicas() -> u32 {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// How the brokers of a group replicate.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// The brokers elect a leader.
     #[default]
     Raft,
@@ -15,7 +15,7 @@ pub enum Mode {
 
 /// When a master acknowledges a message.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Replication {
+pub(crate) enum Replication {
     /// Once a slave has it too, as long as one is in sync: RocketMQ's `SYNC_MASTER`.
     Sync,
     /// Once the master has it: RocketMQ's `ASYNC_MASTER`.

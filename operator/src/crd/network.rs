@@ -11,22 +11,23 @@ const PEERS_MAX: usize = 64;
 /// Who may reach the brokers, besides the brokers themselves and the operator. Peers are written as in a NetworkPolicy.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct NetworkAccess {
+pub(crate) struct NetworkAccess {
     /// Who may send, consume and query the name servers. When absent, everybody.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "peers_schema")]
-    pub clients: Vec<NetworkPolicyPeer>,
+    pub(crate) clients: Vec<NetworkPolicyPeer>,
 
     /// Who may reach the HTTP port with metrics, the console and the admin service, such as Prometheus. When absent,
     /// nobody else.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "peers_schema")]
-    pub http: Vec<NetworkPolicyPeer>,
+    pub(crate) http: Vec<NetworkPolicyPeer>,
 }
 
 /// The IP families of a Service.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum IpFamilyPolicy {
+#[expect(clippy::enum_variant_names, reason = "the names of Kubernetes")]
+pub(crate) enum IpFamilyPolicy {
     /// The first family of the Kubernetes cluster.
     #[default]
     SingleStack,
@@ -39,7 +40,7 @@ pub enum IpFamilyPolicy {
 impl IpFamilyPolicy {
     /// Returns the value as Kubernetes spells it.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::SingleStack => "SingleStack",
             Self::PreferDualStack => "PreferDualStack",

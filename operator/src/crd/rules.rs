@@ -12,7 +12,7 @@ use crate::names::{
 
 /// Keys of `broker.conf` that the operator derives from the resource. A user's value would break the identity, peers,
 /// probes or addresses of a broker.
-pub const OWNED_CONFIG_KEYS: [&str; 32] = [
+pub(crate) const OWNED_CONFIG_KEYS: [&str; 32] = [
     "bindAddress",
     "brokerClusterName",
     "brokerIP1",
@@ -48,7 +48,7 @@ pub const OWNED_CONFIG_KEYS: [&str; 32] = [
 ];
 
 /// Keys that `spec.tls` decides. Those with a dot are not allowed in `spec.config` at all.
-pub const TLS_CONFIG_KEYS: [&str; 5] = [
+pub(crate) const TLS_CONFIG_KEYS: [&str; 5] = [
     "raftTlsCertPath",
     "raftTlsKeyPath",
     "raftTlsMode",
@@ -57,7 +57,7 @@ pub const TLS_CONFIG_KEYS: [&str; 5] = [
 ];
 
 /// Keys that `spec.auth` decides.
-pub const AUTH_CONFIG_KEYS: [&str; 8] = [
+pub(crate) const AUTH_CONFIG_KEYS: [&str; 8] = [
     "aclEnable",
     "authAuditOnly",
     "authenticationEnabled",
@@ -69,7 +69,7 @@ pub const AUTH_CONFIG_KEYS: [&str; 8] = [
 ];
 
 /// Keys that `spec.backup` decides.
-pub const BACKUP_CONFIG_KEYS: [&str; 5] = [
+pub(crate) const BACKUP_CONFIG_KEYS: [&str; 5] = [
     "archiveCredentialsPath",
     "archiveEncryptionKeyPath",
     "archiveLabel",
@@ -78,7 +78,7 @@ pub const BACKUP_CONFIG_KEYS: [&str; 5] = [
 ];
 
 /// Keys that `spec.restoreFrom` decides.
-pub const RESTORE_CONFIG_KEYS: [&str; 10] = [
+pub(crate) const RESTORE_CONFIG_KEYS: [&str; 10] = [
     "archiveLabel",
     "restoreBackup",
     "restoreBrokerName",

@@ -13,44 +13,44 @@ const OVERLAP_SECONDS_MAX: u32 = 90 * 24 * 3600;
 /// TLS for clients and between brokers.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct Tls {
+pub(crate) struct Tls {
     /// `Enforcing`: clients must use TLS. `Permissive`: they may. In both modes, brokers use TLS with each other.
     /// `Disabled` turns TLS off again.
     #[serde(default)]
-    pub mode: TlsMode,
+    pub(crate) mode: TlsMode,
 
     /// A Secret with the certificate that clients see: `tls.crt`, `tls.key` and `ca.crt`. It must be valid for
     /// `NAME-namesrv.NAMESPACE.svc`. Without this and `issuerRef`, the operator's own CA issues the certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), regex(pattern = OBJECT_NAME))]
-    pub secret_name: Option<String>,
+    pub(crate) secret_name: Option<String>,
 
     /// An issuer of cert-manager for the certificate that clients see. It must provide `ca.crt`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub issuer_ref: Option<IssuerRef>,
+    pub(crate) issuer_ref: Option<IssuerRef>,
 
     /// DNS names or IP addresses for that certificate, besides those of the Services and the hosts of `listeners`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
     #[x_kube(merge_strategy = kube::core::ListMerge::Set)]
-    pub extra_names: Vec<String>,
+    pub(crate) extra_names: Vec<String>,
 
     /// A Secret with `ca.crt`. When set, clients that use TLS must show a certificate from one of these CAs. Setting
     /// or removing it restarts the brokers, one after the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), regex(pattern = OBJECT_NAME))]
-    pub client_ca_secret_name: Option<String>,
+    pub(crate) client_ca_secret_name: Option<String>,
 
     /// How long a new CA is published before clients see a certificate from it, so that applications can load it.
     /// Unit: seconds.
     #[serde(default = "default_overlap")]
     #[schemars(range(max = OVERLAP_SECONDS_MAX), extend("format" = "int32"))]
-    pub ca_overlap_seconds: u32,
+    pub(crate) ca_overlap_seconds: u32,
 }
 
 /// Whether clients must use TLS.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum TlsMode {
+pub(crate) enum TlsMode {
     /// They must.
     #[default]
     Enforcing,
@@ -62,34 +62,34 @@ pub enum TlsMode {
 
 /// An issuer of cert-manager.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
-pub struct IssuerRef {
+pub(crate) struct IssuerRef {
     /// Name of the issuer.
     #[schemars(length(max = 253), regex(pattern = OBJECT_NAME))]
-    pub name: String,
+    pub(crate) name: String,
     /// `Issuer`, which is the default, `ClusterIssuer`, or the kind of an external issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
-    pub kind: Option<String>,
+    pub(crate) kind: Option<String>,
     /// API group of an external issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
-    pub group: Option<String>,
+    pub(crate) group: Option<String>,
 }
 
 /// Users and permissions.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Auth {
+pub(crate) struct Auth {
     /// `Enforcing`: a request needs a user with the permission for it. `Audit`: what would be refused is only logged
     /// and counted. `Disabled` turns authentication off again.
     #[serde(default)]
-    pub mode: AuthMode,
+    pub(crate) mode: AuthMode,
 }
 
 /// Whether requests are checked, from the weakest to the strongest.
 #[derive(
     JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default,
 )]
-pub enum AuthMode {
+pub(crate) enum AuthMode {
     /// Anyone may do anything.
     Disabled,
     /// What would be refused is logged and counted.
@@ -103,7 +103,7 @@ pub enum AuthMode {
 #[derive(
     JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord,
 )]
-pub enum TlsStage {
+pub(crate) enum TlsStage {
     /// Brokers have no certificates.
     Disabled,
     /// Brokers accept TLS, and require it from nobody.
@@ -118,34 +118,34 @@ pub enum TlsStage {
 /// they have all taken it over.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct SecurityStatus {
+pub(crate) struct SecurityStatus {
     /// How far TLS is turned on. `Offered` lies between `Disabled` and `Permissive`.
-    pub tls: TlsStage,
+    pub(crate) tls: TlsStage,
     /// How far authentication is turned on.
-    pub auth: AuthMode,
+    pub(crate) auth: AuthMode,
     /// Whether clients that use TLS must show a certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub client_certificates: bool,
+    pub(crate) client_certificates: bool,
     /// Changes whenever a Secret of the brokers does. It says nothing about their content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<String>,
+    pub(crate) revision: Option<String>,
     /// SHA-256 of the CAs that are published for applications.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ca_digest: Option<String>,
+    pub(crate) ca_digest: Option<String>,
     /// The last value of the annotation `raftmq.io/renew-certificates` that was carried out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub certificates_renewed: Option<String>,
+    pub(crate) certificates_renewed: Option<String>,
     /// The last value of the annotation `raftmq.io/rotate-ca` that was carried out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ca_rotated: Option<String>,
+    pub(crate) ca_rotated: Option<String>,
     /// The last value of the annotation `raftmq.io/rotate-credentials` that was carried out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub credentials_rotated: Option<String>,
+    pub(crate) credentials_rotated: Option<String>,
 }
 
 impl SecurityStatus {
     /// Neither TLS nor authentication.
-    pub const OPEN: Self = Self {
+    pub(crate) const OPEN: Self = Self {
         tls: TlsStage::Disabled,
         auth: AuthMode::Disabled,
         client_certificates: false,
@@ -158,13 +158,13 @@ impl SecurityStatus {
 
     /// Whether new pods get certificates.
     #[must_use]
-    pub fn has_tls(&self) -> bool {
+    pub(crate) fn has_tls(&self) -> bool {
         self.tls != TlsStage::Disabled
     }
 
     /// Whether new pods get the inner user.
     #[must_use]
-    pub fn has_auth(&self) -> bool {
+    pub(crate) fn has_auth(&self) -> bool {
         self.auth != AuthMode::Disabled
     }
 }

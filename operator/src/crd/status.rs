@@ -21,63 +21,63 @@ const GROUPS_KNOWN_MAX: usize = 2 * GROUPS_MAX;
 /// Status of a `RaftCluster`.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct RaftClusterStatus {
+pub(crate) struct RaftClusterStatus {
     /// Generation of the specification that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
+    pub(crate) observed_generation: Option<i64>,
     /// Broker pods that exist in the smallest group; for the scale subresource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replicas: Option<i32>,
+    pub(crate) replicas: Option<i32>,
     /// Label selector of the broker pods; for the scale subresource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub selector: Option<String>,
+    pub(crate) selector: Option<String>,
     /// Installation of the operator that manages the cluster: namespace and name of its lease. Other installations
     /// leave the cluster alone while this one is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub operator: Option<String>,
+    pub(crate) operator: Option<String>,
     /// What clients set as `namesrvAddr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub name_server: Option<String>,
+    pub(crate) name_server: Option<String>,
     /// The external listeners, by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".to_owned()]))]
-    pub listeners: Vec<ListenerStatus>,
+    pub(crate) listeners: Vec<ListenerStatus>,
     /// What gRPC clients set as their endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grpc_endpoint: Option<String>,
+    pub(crate) grpc_endpoint: Option<String>,
     /// The listeners for gRPC clients outside, by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".to_owned()]))]
-    pub grpc_listeners: Vec<GrpcListenerStatus>,
+    pub(crate) grpc_listeners: Vec<GrpcListenerStatus>,
     /// The shared listener; absent without `spec.sharedListener`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shared_listener: Option<SharedListenerStatus>,
+    pub(crate) shared_listener: Option<SharedListenerStatus>,
     /// Size of new volumes: `spec.storage.size`, once all volumes have grown to it. While groups differ, the largest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "super::size_schema")]
-    pub volume_size: Option<Quantity>,
+    pub(crate) volume_size: Option<Quantity>,
     /// A summary of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub summary: Option<Summary>,
+    pub(crate) summary: Option<Summary>,
     /// Every group, by name. A removed group stays until all its objects are gone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = GROUPS_KNOWN_MAX))]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".to_owned()]))]
-    pub groups: Vec<GroupStatus>,
+    pub(crate) groups: Vec<GroupStatus>,
     /// How far TLS and authentication are turned on; absent without them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub security: Option<SecurityStatus>,
+    pub(crate) security: Option<SecurityStatus>,
     /// Ready, Available, Progressing, Degraded, ConfigApplied, Paused; with `tls` or `auth` also SecurityApplied, with
     /// `backup` also Archiving, and with `restoreFrom` also Restored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".to_owned()]))]
-    pub conditions: Vec<Condition>,
+    pub(crate) conditions: Vec<Condition>,
 }
 
 impl RaftClusterStatus {
     /// Returns the group with this name.
     #[must_use]
-    pub fn group(&self, name: &str) -> Option<&GroupStatus> {
+    pub(crate) fn group(&self, name: &str) -> Option<&GroupStatus> {
         self.groups.iter().find(|group| group.name == name)
     }
 }
@@ -85,117 +85,117 @@ impl RaftClusterStatus {
 /// A summary of the cluster.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// Groups that have a leader, out of all groups, such as `2/2`.
-    pub leaders: String,
+    pub(crate) leaders: String,
     /// Brokers that have caught up, out of all brokers, such as `6/6`.
-    pub members: String,
+    pub(crate) members: String,
     /// The pods of the leaders, separated by commas.
-    pub leading: String,
+    pub(crate) leading: String,
 }
 
 /// An external listener.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct ListenerStatus {
+pub(crate) struct ListenerStatus {
     /// Name of the listener.
-    pub name: String,
+    pub(crate) name: String,
     /// What its clients set as `namesrvAddr`. Absent until the address is known, for example that of a load balancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bootstrap: Option<String>,
+    pub(crate) bootstrap: Option<String>,
 }
 
 /// A listener for gRPC clients outside.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
-pub struct GrpcListenerStatus {
+pub(crate) struct GrpcListenerStatus {
     /// Name of the listener.
-    pub name: String,
+    pub(crate) name: String,
     /// What its clients set as their endpoint. Absent until the address is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub endpoint: Option<String>,
+    pub(crate) endpoint: Option<String>,
 }
 
 /// The listener that all groups share.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
-pub struct SharedListenerStatus {
+pub(crate) struct SharedListenerStatus {
     /// What its clients set as `namesrvAddr`, or as their gRPC endpoint. Absent until the address is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub address: Option<String>,
+    pub(crate) address: Option<String>,
     /// The port that leads to the leader of each group. Clients must be able to reach all of them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, i32>")]
-    pub ports: BTreeMap<String, u16>,
+    pub(crate) ports: BTreeMap<String, u16>,
 }
 
 /// Status of a group.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct GroupStatus {
+pub(crate) struct GroupStatus {
     /// Name of the group.
     #[schemars(length(max = GROUP_NAME_LENGTH))]
-    pub name: String,
+    pub(crate) name: String,
     /// How far the group has been taken out of service; absent while it is in service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drain: Option<DrainPhase>,
+    pub(crate) drain: Option<DrainPhase>,
     /// Pod of the leader; absent while there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub leader: Option<String>,
+    pub(crate) leader: Option<String>,
     /// Raft term of that leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub term: Option<i64>,
+    pub(crate) term: Option<i64>,
     /// Address of the leader Service, which brokers give to clients as the address of the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub leader_address: Option<String>,
+    pub(crate) leader_address: Option<String>,
     /// The brokers of the group, by pod.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["pod".to_owned()]))]
-    pub members: Vec<MemberStatus>,
+    pub(crate) members: Vec<MemberStatus>,
     /// The node id of the next new member. Ids are never reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next_node_id: Option<i64>,
+    pub(crate) next_node_id: Option<i64>,
     /// The data directories with which the group is or was formed; recorded before it is formed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bootstrap: Option<Bootstrap>,
+    pub(crate) bootstrap: Option<Bootstrap>,
     /// The broker that continues alone, as a person has decided after most disks were lost; absent once it has done so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovery: Option<Recovery>,
+    pub(crate) recovery: Option<Recovery>,
     /// The move to another storage class or to smaller volumes; absent while there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub volume_move: Option<VolumeMove>,
+    pub(crate) volume_move: Option<VolumeMove>,
     /// What can be restored from the archive; absent without `spec.backup`, or while it has nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub archive: Option<ArchiveStatus>,
+    pub(crate) archive: Option<ArchiveStatus>,
     /// The restore from an archive; absent if the group was formed without `spec.restoreFrom`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restore: Option<RestoreStatus>,
+    pub(crate) restore: Option<RestoreStatus>,
     /// The broker that a roll restarts now. Its absence does not make the cluster Degraded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restart: Option<Restart>,
+    pub(crate) restart: Option<Restart>,
 }
 
 /// A broker that the operator restarts.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
-pub struct Restart {
+pub(crate) struct Restart {
     /// Name of its pod.
-    pub pod: String,
+    pub(crate) pod: String,
     /// Uid of the pod that is evicted.
-    pub uid: String,
+    pub(crate) uid: String,
     /// When it was evicted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Time>,
+    pub(crate) since: Option<Time>,
 }
 
 impl GroupStatus {
     /// Returns the member that runs in `pod`.
     #[must_use]
-    pub fn member(&self, pod: &str) -> Option<&MemberStatus> {
+    pub(crate) fn member(&self, pod: &str) -> Option<&MemberStatus> {
         self.members.iter().find(|member| member.pod == pod)
     }
 }
 
 /// How far a group has been taken out of service.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DrainPhase {
+pub(crate) enum DrainPhase {
     /// Producers send to other groups, and consumers finish.
     Draining,
     /// Consumers have finished, and the group may be removed.
@@ -205,7 +205,7 @@ pub enum DrainPhase {
 impl DrainPhase {
     /// Returns the value as it appears in the status.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Draining => "Draining",
             Self::Drained => "Drained",
@@ -216,29 +216,29 @@ impl DrainPhase {
 /// The state of one broker of a group.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct MemberStatus {
+pub(crate) struct MemberStatus {
     /// Name of its pod.
-    pub pod: String,
+    pub(crate) pod: String,
     /// Its Raft node id, which belongs to the data on the volume and not to the pod.
-    pub node_id: i64,
+    pub(crate) node_id: i64,
     /// Its role in the newest term.
-    pub role: MemberRole,
+    pub(crate) role: MemberRole,
     /// Whether it has caught up with the leader, as far as it matters to clients.
-    pub caught_up: bool,
+    pub(crate) caught_up: bool,
     /// Incarnation of its data directory, once its group has reported it; distinguishes the directory from others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub incarnation: Option<String>,
+    pub(crate) incarnation: Option<String>,
     /// Address of the node that its pod runs on, or ran on last, while an external listener gives it to clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub node_address: Option<String>,
+    pub(crate) node_address: Option<String>,
     /// Uid of the claim with the data of a former member, which is deleted before this one can start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub given_up_claim: Option<String>,
+    pub(crate) given_up_claim: Option<String>,
 }
 
 /// The role of a broker in its group.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MemberRole {
+pub(crate) enum MemberRole {
     /// Leads and serves.
     Leader,
     /// Follows a leader, or waits for one.
@@ -258,7 +258,7 @@ pub enum MemberRole {
 impl MemberRole {
     /// Returns the value as it appears in the status.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Leader => "Leader",
             Self::Follower => "Follower",
@@ -274,30 +274,30 @@ impl MemberRole {
 /// A broker that becomes the only member of its group, with the data that it has.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct Recovery {
+pub(crate) struct Recovery {
     /// Name of the pod of that broker.
-    pub pod: String,
+    pub(crate) pod: String,
     /// Incarnation of its data directory before that; it gets a new one.
-    pub incarnation: String,
+    pub(crate) incarnation: String,
 }
 
 /// The move of a group to new volumes.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct VolumeMove {
+pub(crate) struct VolumeMove {
     /// How far it is.
-    pub phase: MovePhase,
+    pub(crate) phase: MovePhase,
     /// Size in the claim template before the move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub previous_size: Option<String>,
+    pub(crate) previous_size: Option<String>,
     /// Uid of the claim of the spare broker, which is deleted at the end. Until it exists, the name of its pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub spare_claim: Option<String>,
+    pub(crate) spare_claim: Option<String>,
 }
 
 /// How far the move to new volumes is.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum MovePhase {
+pub(crate) enum MovePhase {
     /// The StatefulSet gets its new claim template.
     #[default]
     Preparing,
@@ -310,23 +310,23 @@ pub enum MovePhase {
 /// How a group was formed. Once recorded, it is never formed from other data directories.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct Bootstrap {
+pub(crate) struct Bootstrap {
     /// The first voters.
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["nodeId".to_owned()]))]
-    pub members: Vec<BootstrapMember>,
+    pub(crate) members: Vec<BootstrapMember>,
     /// Whether a broker has answered that the group exists.
     #[serde(default)]
-    pub formed: bool,
+    pub(crate) formed: bool,
 }
 
 /// A first voter.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct BootstrapMember {
+pub(crate) struct BootstrapMember {
     /// Raft node id.
-    pub node_id: i64,
+    pub(crate) node_id: i64,
     /// Raft address, `host:port`.
-    pub address: String,
+    pub(crate) address: String,
     /// Incarnation of its data directory.
-    pub incarnation: String,
+    pub(crate) incarnation: String,
 }

@@ -11,7 +11,7 @@ use super::rules;
 use super::{ClusterRef, DeclaredStatus, DeletionPolicy};
 
 /// Longest name of a topic. Unit: characters. Source: RocketMQ `Validators`.
-pub const TOPIC_NAME_LENGTH_MAX: usize = 127;
+pub(crate) const TOPIC_NAME_LENGTH_MAX: usize = 127;
 
 /// Largest number of queues of a topic per broker name; the brokers' own limit.
 const QUEUES_MAX: u32 = 16_384;
@@ -61,47 +61,47 @@ const QUEUES_MAX: u32 = 16_384;
 )]
 #[x_kube(validation = rules::queues_are_read())]
 #[serde(rename_all = "camelCase")]
-pub struct RaftTopicSpec {
+pub(crate) struct RaftTopicSpec {
     /// The RaftCluster that has the topic.
-    pub cluster_ref: ClusterRef,
+    pub(crate) cluster_ref: ClusterRef,
 
     /// Name of the topic: letters, digits, `%`, `|`, `_` and `-`. Defaults to the name of the resource. It cannot be
     /// changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = TOPIC_NAME_LENGTH_MAX))]
     #[x_kube(validation = rules::legal_characters("topicName"))]
-    pub topic_name: Option<String>,
+    pub(crate) topic_name: Option<String>,
 
     /// Queues that consumers read, on each broker name. Set it together with `writeQueueNums`. Surplus queues stay
     /// readable while a consumer group has unconsumed messages there. A new topic has 8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = QUEUES_MAX), extend("format" = "int32"))]
-    pub read_queue_nums: Option<u32>,
+    pub(crate) read_queue_nums: Option<u32>,
 
     /// Queues that producers write to, on each broker name; no more than `readQueueNums`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = QUEUES_MAX), extend("format" = "int32"))]
-    pub write_queue_nums: Option<u32>,
+    pub(crate) write_queue_nums: Option<u32>,
 
     /// What clients may do: 6 read and write, 4 read, 2 write. A new topic has 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::perm_is_known())]
-    pub perm: Option<i32>,
+    pub(crate) perm: Option<i32>,
 
     /// Whether the topic is meant for ordered messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub order: Option<bool>,
+    pub(crate) order: Option<bool>,
 
     /// Attributes, such as `message.type`: NORMAL, FIFO, DELAY, TRANSACTION, PRIORITY, LITE or MIXED. The brokers keep
     /// their values for all others.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "attributes_schema")]
     #[x_kube(validation = rules::attributes_are_known(), validation = rules::message_type_is_known())]
-    pub attributes: BTreeMap<String, String>,
+    pub(crate) attributes: BTreeMap<String, String>,
 
     /// What happens to the topic and its messages when this resource is deleted.
     #[serde(default)]
-    pub deletion_policy: DeletionPolicy,
+    pub(crate) deletion_policy: DeletionPolicy,
 }
 
 fn attributes_schema(_: &mut SchemaGenerator) -> Schema {

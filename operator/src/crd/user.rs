@@ -62,20 +62,20 @@ const NAME_OR_PREFIX: &str = "^[%|a-zA-Z0-9_-]*[*]?$";
 )]
 #[x_kube(validation = super_has_no_permissions(), validation = own_key_has_no_trigger())]
 #[serde(rename_all = "camelCase")]
-pub struct RaftUserSpec {
+pub(crate) struct RaftUserSpec {
     /// The RaftCluster that has the user.
-    pub cluster_ref: ClusterRef,
+    pub(crate) cluster_ref: ClusterRef,
 
     /// Name of the user, which clients call the access key. Defaults to the name of the resource. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = USERNAME_LENGTH_MAX), regex(pattern = "^[a-zA-Z0-9_.@-]+$"))]
-    pub username: Option<String>,
+    pub(crate) username: Option<String>,
 
     /// Name of the Secret that the operator creates for the application. Defaults to the name of the resource. It
     /// cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = OBJECT_NAME_LENGTH_MAX), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
-    pub secret_name: Option<String>,
+    pub(crate) secret_name: Option<String>,
 
     /// A Secret of yours whose entry `secretKey` is the user's secret key, instead of a generated one. A new value there
     /// begins a rotation.
@@ -84,38 +84,38 @@ pub struct RaftUserSpec {
         length(min = 1, max = 253),
         regex(pattern = "^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$")
     )]
-    pub key_secret_name: Option<String>,
+    pub(crate) key_secret_name: Option<String>,
 
     /// What the user may do; everything else is refused. A name wins over a prefix, a longer prefix over a shorter one,
     /// and then Deny over Allow.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = LIST_MAX))]
-    pub permissions: Vec<Permission>,
+    pub(crate) permissions: Vec<Permission>,
 
     /// Whether the user may do everything, including the management of other users.
     #[serde(default, rename = "super")]
-    pub is_super: bool,
+    pub(crate) is_super: bool,
 
     /// Whether all requests of the user are refused. It keeps its secret key.
     #[serde(default)]
-    pub disabled: bool,
+    pub(crate) disabled: bool,
 
     /// How the secret key is replaced.
     #[serde(default)]
-    pub rotation: KeyRotation,
+    pub(crate) rotation: KeyRotation,
 }
 
 impl RaftUser {
     /// Returns its name at the brokers.
     #[must_use]
-    pub fn username(&self) -> String {
+    pub(crate) fn username(&self) -> String {
         let name = self.spec.username.clone();
         name.unwrap_or_else(|| self.name_any())
     }
 
     /// Returns the name of the application's Secret.
     #[must_use]
-    pub fn secret_name(&self) -> String {
+    pub(crate) fn secret_name(&self) -> String {
         let name = self.spec.secret_name.clone();
         name.unwrap_or_else(|| self.name_any())
     }
@@ -125,41 +125,41 @@ impl RaftUser {
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[x_kube(validation = names_a_resource(), validation = actions_fit())]
 #[serde(rename_all = "camelCase")]
-pub struct Permission {
+pub(crate) struct Permission {
     /// Names of topics. A `*` at the end stands for any rest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = LIST_MAX), inner(length(min = 1, max = 127), regex(pattern = NAME_OR_PREFIX)))]
-    pub topics: Vec<String>,
+    pub(crate) topics: Vec<String>,
 
     /// Names of consumer groups. A `*` at the end stands for any rest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = LIST_MAX), inner(length(min = 1, max = 120), regex(pattern = NAME_OR_PREFIX)))]
-    pub groups: Vec<String>,
+    pub(crate) groups: Vec<String>,
 
     /// Whether this applies to the cluster itself: its status, configuration and members.
     #[serde(default)]
-    pub cluster: bool,
+    pub(crate) cluster: bool,
 
     /// A producer needs Pub on its topics. A consumer needs Sub on its topics and on its group.
     #[schemars(length(min = 1, max = 8))]
-    pub actions: Vec<PermissionAction>,
+    pub(crate) actions: Vec<PermissionAction>,
 
     /// Whether the actions are allowed or denied.
     #[serde(default)]
-    pub decision: Decision,
+    pub(crate) decision: Decision,
 
     /// Addresses or CIDR ranges of the clients that this applies to. Defaults to all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = LIST_MAX), inner(length(max = 49)))]
     #[x_kube(validation = sources_are_addresses())]
-    pub source_ips: Vec<String>,
+    pub(crate) source_ips: Vec<String>,
 }
 
 /// An action, as RocketMQ names it.
 #[derive(
     JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord,
 )]
-pub enum PermissionAction {
+pub(crate) enum PermissionAction {
     All,
     Pub,
     Sub,
@@ -173,7 +173,7 @@ pub enum PermissionAction {
 impl PermissionAction {
     /// Returns RocketMQ's word for it.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::All => "All",
             Self::Pub => "Pub",
@@ -189,7 +189,7 @@ impl PermissionAction {
 
 /// Whether actions are allowed or denied.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Decision {
+pub(crate) enum Decision {
     #[default]
     Allow,
     Deny,
@@ -198,16 +198,16 @@ pub enum Decision {
 /// How a secret key is replaced.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
-pub struct KeyRotation {
+pub(crate) struct KeyRotation {
     /// Any text, such as a date. Each new value replaces the secret key; removing it does not.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 64))]
-    pub trigger: String,
+    pub(crate) trigger: String,
 
     /// How long the old key stays valid once the Secret has the new one. A change also applies to a rotation that is
     /// under way. Unit: s.
     #[schemars(range(min = 0, max = 31_536_000), extend("format" = "int32"))]
-    pub grace_seconds: u32,
+    pub(crate) grace_seconds: u32,
 }
 
 impl Default for KeyRotation {
@@ -222,34 +222,34 @@ impl Default for KeyRotation {
 /// What the operator reports about a user.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
-pub struct RaftUserStatus {
+pub(crate) struct RaftUserStatus {
     #[serde(flatten)]
-    pub declared: DeclaredStatus,
+    pub(crate) declared: DeclaredStatus,
     /// The Secret for the application, once it is written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub secret_name: Option<String>,
+    pub(crate) secret_name: Option<String>,
     /// The newest rotation that has begun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rotation: Option<KeyRotationStatus>,
+    pub(crate) rotation: Option<KeyRotationStatus>,
 }
 
 /// The progress of a rotation.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq)]
 #[serde(rename_all = "camelCase")]
-pub struct KeyRotationStatus {
+pub(crate) struct KeyRotationStatus {
     /// The value of `spec.rotation.trigger` that began it.
-    pub trigger: String,
+    pub(crate) trigger: String,
     /// Distributing: the new key is on its way to the brokers and the Secret. Grace: the Secret has it, and both keys
     /// are valid. Revoking: some brokers may still accept the old key. Done: none does.
-    pub phase: KeyRotationPhase,
+    pub(crate) phase: KeyRotationPhase,
     /// When the grace period ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grace_ends_at: Option<Time>,
+    pub(crate) grace_ends_at: Option<Time>,
 }
 
 /// A phase of a rotation.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyRotationPhase {
+pub(crate) enum KeyRotationPhase {
     Distributing,
     Grace,
     Revoking,

@@ -27,20 +27,20 @@ const ACT_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 /// A pod of the group.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Replica<'a> {
-    pub pod: &'a str,
-    pub ip: IpAddr,
+pub(crate) struct Replica<'a> {
+    pub(crate) pod: &'a str,
+    pub(crate) ip: IpAddr,
     /// Whether it is being deleted.
-    pub terminating: bool,
+    pub(crate) terminating: bool,
     /// State of the stream to its broker.
-    pub contact: Contact<'a>,
+    pub(crate) contact: Contact<'a>,
     /// Whether its broker has reported since another operator wrote the slice.
-    pub has_spoken: bool,
+    pub(crate) has_spoken: bool,
 }
 
 /// State of the stream to a broker.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Contact<'a> {
+pub(crate) enum Contact<'a> {
     /// Still connecting.
     Unknown,
     /// The stream is open.
@@ -51,7 +51,7 @@ pub enum Contact<'a> {
 
 /// The role of the published replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Leader,
     /// A stand-in, which holds and forwards requests.
     StandIn,
@@ -60,7 +60,7 @@ pub enum Kind {
 impl Kind {
     /// Returns the value as it appears in the annotation.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Leader => "Leader",
             Self::StandIn => "StandIn",
@@ -70,47 +70,50 @@ impl Kind {
 
 /// The content of a published slice.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Published {
+pub(crate) struct Published {
     /// The one address; `None` in an emptied slice.
-    pub ip: Option<IpAddr>,
+    pub(crate) ip: Option<IpAddr>,
     /// Newest term whose leader was published; 0 if there was none.
-    pub term: u64,
+    pub(crate) term: u64,
     /// Node id of that leader; 0 if there was none.
-    pub leader: u64,
+    pub(crate) leader: u64,
     /// Whether the address is that of the leader or a stand-in.
-    pub kind: Kind,
+    pub(crate) kind: Kind,
 }
 
 /// A break of the stream to the published replica. A pod that is gone has no number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Break {
+pub(crate) struct Break {
     ip: Option<IpAddr>,
     epoch: Option<u64>,
 }
 
 /// The break that was handled last, and how long ago.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Handled {
-    pub of: Break,
+pub(crate) struct Handled {
+    pub(crate) of: Break,
     /// Time since it was handled.
-    pub age: Duration,
+    pub(crate) age: Duration,
 }
 
 /// A write that is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Decision {
+pub(crate) struct Decision {
     /// The pod whose address is published.
-    pub pod: String,
+    pub(crate) pod: String,
     /// The new content of the slice.
-    pub publish: Published,
+    pub(crate) publish: Published,
     /// The break that this write handles, if any.
-    pub handles: Option<Break>,
+    pub(crate) handles: Option<Break>,
 }
 
 /// Returns the published address if no replica has it. [`decide`] then needs to know whether the API server has a pod
 /// with that address.
 #[must_use]
-pub fn is_unknown(replicas: &[Replica<'_>], published: Option<&Published>) -> Option<IpAddr> {
+pub(crate) fn is_unknown(
+    replicas: &[Replica<'_>],
+    published: Option<&Published>,
+) -> Option<IpAddr> {
     let ip = published?.ip?;
     let is_known = replicas.iter().any(|replica| replica.ip == ip);
     (!is_known).then_some(ip)
@@ -119,7 +122,7 @@ pub fn is_unknown(replicas: &[Replica<'_>], published: Option<&Published>) -> Op
 /// Decides what to write, if anything. `unknown_is_gone` means that, according to the API server, no pod of the group
 /// has the published address; it is ignored if a replica has it.
 #[must_use]
-pub fn decide(
+pub(crate) fn decide(
     replicas: &[Replica<'_>],
     published: Option<&Published>,
     unknown_is_gone: bool,
@@ -166,7 +169,10 @@ pub fn decide(
 /// Returns when the decision may change without any news: a stand-in may be waiting for the leader's next report, or a
 /// break may be handled again.
 #[must_use]
-pub fn again_in(published: Option<&Published>, handled: Option<Handled>) -> Option<Duration> {
+pub(crate) fn again_in(
+    published: Option<&Published>,
+    handled: Option<Handled>,
+) -> Option<Duration> {
     let left = handled.and_then(|handled| ACT_AGAIN_AFTER.checked_sub(handled.age));
     let left = left.filter(|left| !left.is_zero());
     let stands_in = published.is_some_and(|published| published.kind == Kind::StandIn);

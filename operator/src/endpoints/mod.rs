@@ -6,7 +6,7 @@
 //! unreadable or paused. It waits for no list but that of the pods in the group's own namespace.
 
 mod actor;
-pub mod decide;
+pub(crate) mod decide;
 mod due;
 mod hosts;
 mod legacy;
@@ -74,7 +74,7 @@ struct Feed {
 
 /// The state of a broker, as reported by its stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BrokerState {
+pub(crate) enum BrokerState {
     /// Not known yet.
     Connecting,
     /// Its newest status.
@@ -85,41 +85,41 @@ pub enum BrokerState {
 
 /// A broker as seen by the fast path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BrokerView {
+pub(crate) struct BrokerView {
     /// Address of its pod.
-    pub ip: IpAddr,
+    pub(crate) ip: IpAddr,
     /// State of the broker.
-    pub state: BrokerState,
+    pub(crate) state: BrokerState,
 }
 
 /// What is published for a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PublishedView {
+pub(crate) struct PublishedView {
     /// The address; `None` in an emptied slice.
-    pub ip: Option<IpAddr>,
+    pub(crate) ip: Option<IpAddr>,
     /// Whether it is the address of the leader rather than of a stand-in.
-    pub is_leader: bool,
+    pub(crate) is_leader: bool,
     /// Newest term whose leader was published; 0 if there was none.
-    pub term: u64,
+    pub(crate) term: u64,
     /// Node id of that leader; 0 if there was none.
-    pub leader: u64,
+    pub(crate) leader: u64,
 }
 
 /// A group as seen by the fast path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct GroupView {
+pub(crate) struct GroupView {
     /// Brokers by pod name.
-    pub brokers: BTreeMap<String, BrokerView>,
+    pub(crate) brokers: BTreeMap<String, BrokerView>,
     /// What is published; `None` before the first time.
-    pub published: Option<PublishedView>,
+    pub(crate) published: Option<PublishedView>,
     /// Why the API server refuses to publish what is due, in its words.
-    pub refusal: Option<String>,
+    pub(crate) refusal: Option<String>,
 }
 
 impl GroupView {
     /// Returns the address of the leader if it has a quorum.
     #[must_use]
-    pub fn leader(&self) -> Option<IpAddr> {
+    pub(crate) fn leader(&self) -> Option<IpAddr> {
         let brokers = self.brokers.values();
         let leaders = brokers.filter_map(|broker| match &broker.state {
             BrokerState::Live(view) if view.role == Role::Leader && view.has_quorum => {
@@ -143,12 +143,12 @@ struct Shown {
 
 /// The groups as seen by the fast path, shared with the reconciler, which only reads them.
 #[derive(Debug, Clone, Default)]
-pub struct Views(Arc<RwLock<HashMap<GroupId, watch::Receiver<Shown>>>>);
+pub(crate) struct Views(Arc<RwLock<HashMap<GroupId, watch::Receiver<Shown>>>>);
 
 impl Views {
     /// Returns the newest view of a group; empty if it has no pods.
     #[must_use]
-    pub fn get(&self, group: &GroupId) -> Arc<GroupView> {
+    pub(crate) fn get(&self, group: &GroupId) -> Arc<GroupView> {
         let views = self.0.read();
         views
             .get(group)
@@ -170,14 +170,6 @@ impl Views {
         !brokers.is_empty() && !brokers.values().any(is_open)
     }
 
-    /// Waits until every broker of these groups has reported or turned out to be unreachable.
-    pub async fn have_heard(&self, groups: &BTreeSet<GroupId>) {
-        while !groups.iter().all(|group| self.has_heard(group)) {
-            // Actors start and end in the meantime, so there is no single notification to wait for.
-            tokio::time::sleep(RECHECK_INTERVAL).await;
-        }
-    }
-
     fn insert(&self, group: GroupId, view: watch::Receiver<Shown>) {
         let mut views = self.0.write();
         views.insert(group, view);
@@ -188,9 +180,6 @@ impl Views {
         views.remove(group);
     }
 }
-
-/// Interval at which [`Views::have_heard`] looks again.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Longest wait for the first reports of brokers. A stream opens within milliseconds.
 const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -210,14 +199,6 @@ pub(crate) fn awaits_first_reports(
     let with_address = pods.iter().filter(|pod| pod_info(pod).is_some());
     let mut groups = with_address.filter_map(|pod| group_of(pod));
     groups.any(|group| !views.has_heard(&group))
-}
-
-/// Returns the groups that have pods with an address.
-#[must_use]
-pub fn known_groups(caches: &Caches) -> BTreeSet<GroupId> {
-    let pods = caches.pods.all();
-    let with_address = pods.iter().filter(|pod| pod_info(pod).is_some());
-    with_address.filter_map(|pod| group_of(pod)).collect()
 }
 
 /// State shared by all actors.
@@ -252,7 +233,7 @@ impl<F> Drop for Running<F> {
 }
 
 /// Starts the actors and feeds them.
-pub struct Supervisor {
+pub(crate) struct Supervisor {
     shared: Shared,
     caches: Caches,
     views: Views,
@@ -273,7 +254,7 @@ impl std::fmt::Debug for Supervisor {
 impl Supervisor {
     /// Creates a supervisor over the objects in `caches`.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         client: Client,
         caches: Caches,
         signals: Signals,
@@ -299,12 +280,12 @@ impl Supervisor {
 
     /// Returns the keys with which it reaches brokers.
     #[must_use]
-    pub fn keyring(&self) -> Keyring {
+    pub(crate) fn keyring(&self) -> Keyring {
         self.shared.keyring.clone()
     }
 
     /// Runs until the process ends.
-    pub async fn run(mut self) -> &'static str {
+    pub(crate) async fn run(mut self) -> &'static str {
         let mut signals = self.shared.signals.listen();
         self.look_at_all();
         loop {

@@ -45,7 +45,7 @@ impl ProcessMetrics {
 
 impl Metrics {
     /// Counts a change seen by a watch.
-    pub fn watch_event(&self, kind: &str) {
+    pub(crate) fn watch_event(&self, kind: &str) {
         self.process
             .watch_events_total
             .with_label_values(&[kind])
@@ -53,7 +53,7 @@ impl Metrics {
     }
 
     /// Counts a failure of a watch.
-    pub fn watch_failed(&self, kind: &str) {
+    pub(crate) fn watch_failed(&self, kind: &str) {
         self.process
             .watch_failures_total
             .with_label_values(&[kind])

@@ -12,21 +12,21 @@ use crate::names::{
 
 /// The template of a pod, or of the next pods of a StatefulSet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Origin {
+pub(crate) struct Origin {
     /// Hash of the template without the resources of its containers.
-    pub template: Option<String>,
+    pub(crate) template: Option<String>,
     /// These resources, as JSON by container.
-    pub resources: Option<String>,
-    pub secured: Secured,
+    pub(crate) resources: Option<String>,
+    pub(crate) secured: Secured,
     /// Hash of where and what its broker would restore; `None` without `spec.restoreFrom`.
-    pub restore: Option<String>,
+    pub(crate) restore: Option<String>,
 }
 
 /// Which Secrets a broker was started with.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Secured {
-    pub tls: bool,
-    pub auth: bool,
+pub(crate) struct Secured {
+    pub(crate) tls: bool,
+    pub(crate) auth: bool,
 }
 
 /// Resources by container.
@@ -38,7 +38,7 @@ type Amounts = Option<BTreeMap<String, Quantity>>;
 impl Origin {
     /// Reads the annotations of a pod or a template.
     #[must_use]
-    pub fn of(annotations: Option<&BTreeMap<String, String>>) -> Self {
+    pub(crate) fn of(annotations: Option<&BTreeMap<String, String>>) -> Self {
         let annotation = |key: &str| annotations?.get(key).cloned();
         Self {
             template: annotation(ANNOTATION_TEMPLATE),
@@ -58,7 +58,7 @@ impl Origin {
     /// Whether a pod with this origin differs from `newest` only in resources, and in a way that allows an in-place
     /// resize.
     #[must_use]
-    pub fn can_become(&self, newest: &Self) -> bool {
+    pub(crate) fn can_become(&self, newest: &Self) -> bool {
         let is_same = self.template.is_some() && self.template == newest.template;
         match (self.by_container(), newest.by_container()) {
             (Some(old), Some(new)) if is_same && old != new => may_change(&old, &new),
@@ -117,7 +117,7 @@ fn is_guaranteed(resources: &Resources) -> bool {
 
 /// Progress of an in-place resize.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Resize {
+pub(crate) enum Resize {
     /// The pod has the resources, or was never resized.
     #[default]
     Done,
@@ -130,7 +130,7 @@ pub enum Resize {
 impl Resize {
     /// Reads the status of a pod.
     #[must_use]
-    pub fn of(pod: &Pod) -> Self {
+    pub(crate) fn of(pod: &Pod) -> Self {
         let Some(status) = &pod.status else {
             return Self::Done;
         };

@@ -15,7 +15,7 @@ use super::settings::Settings;
 
 /// How long a resource that is being deleted waits for unreachable brokers. The deletion of a namespace waits for all
 /// of its resources.
-pub const DELETION_PATIENCE: Duration = Duration::from_mins(2);
+pub(crate) const DELETION_PATIENCE: Duration = Duration::from_mins(2);
 
 /// Bounds of the back-off before unreachable brokers are asked again.
 const AWAY_AGAIN_MIN: Duration = Duration::from_secs(2);
@@ -57,11 +57,11 @@ const PASSING: [&str; 7] = [
 
 /// Why something is not as specified: reason and message of condition Ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Problem {
+pub(crate) struct Problem {
     /// One word.
-    pub reason: &'static str,
+    pub(crate) reason: &'static str,
     /// A sentence that does not change as long as the cause is the same.
-    pub message: String,
+    pub(crate) message: String,
 }
 
 impl Problem {
@@ -74,7 +74,7 @@ impl Problem {
 
     /// Brokers could not be reached.
     #[must_use]
-    pub fn away(message: impl Into<String>) -> Self {
+    pub(crate) fn away(message: impl Into<String>) -> Self {
         Self::new(AWAY, message)
     }
 
@@ -100,7 +100,7 @@ impl Problem {
 
     /// The brokers' release does not support the call.
     #[must_use]
-    pub fn too_old(broker_name: &str) -> Self {
+    pub(crate) fn too_old(broker_name: &str) -> Self {
         let message = format!(
             "the brokers of {broker_name} run a release that does not support this kind of \
              resource: choose a newer image in the RaftCluster"
@@ -110,13 +110,13 @@ impl Problem {
 
     /// A broker rejects the configuration, with its reason.
     #[must_use]
-    pub fn refused(broker_name: &str, words: &str) -> Self {
+    pub(crate) fn refused(broker_name: &str, words: &str) -> Self {
         Self::new(REFUSED, format!("{broker_name} refuses it: {words}"))
     }
 
     /// An older resource declares the same name.
     #[must_use]
-    pub fn conflict(kind: &str, other: &str, name: &str) -> Self {
+    pub(crate) fn conflict(kind: &str, other: &str, name: &str) -> Self {
         let message =
             format!("{kind} {other} is older and declares {name} too: delete one of them");
         Self::new("Conflict", message)
@@ -124,26 +124,26 @@ impl Problem {
 
     /// Whether the brokers could not be reached, so that a retry may help.
     #[must_use]
-    pub fn is_away(&self) -> bool {
+    pub(crate) fn is_away(&self) -> bool {
         self.reason == AWAY
     }
 
     /// Whether changes are suspended on purpose. The previous readiness still holds then.
     #[must_use]
-    pub fn is_pause(&self) -> bool {
+    pub(crate) fn is_pause(&self) -> bool {
         [PAUSED, HIBERNATES].contains(&self.reason)
     }
 
     /// Whether there are no brokers any more.
     #[must_use]
-    pub fn has_no_cluster(&self) -> bool {
+    pub(crate) fn has_no_cluster(&self) -> bool {
         [NOT_FOUND, DELETED].contains(&self.reason)
     }
 }
 
 /// The parts of a `RaftCluster` that its topics, groups and users depend on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ClusterFacts {
+pub(crate) struct ClusterFacts {
     /// Whether this operator can read the resource.
     is_readable: bool,
     uid: Option<String>,
@@ -152,11 +152,11 @@ pub struct ClusterFacts {
     pub(crate) hibernates: bool,
     is_available: bool,
     /// Broker names, in the order of the specification.
-    pub broker_names: Vec<String>,
+    pub(crate) broker_names: Vec<String>,
     /// What the brokers call those that have a `brokerName`.
     pub(crate) aliases: BTreeMap<String, String>,
     /// The installation of the operator that manages it.
-    pub operator: Option<String>,
+    pub(crate) operator: Option<String>,
     /// Whether its brokers refuse strangers.
     pub(crate) enforces_auth: bool,
     /// Whether it has `spec.backup`.
@@ -168,7 +168,7 @@ pub struct ClusterFacts {
 impl ClusterFacts {
     /// Returns the facts of a cluster; `None` means that its resource is unreadable.
     #[must_use]
-    pub fn of(cluster: Option<&RaftCluster>) -> Self {
+    pub(crate) fn of(cluster: Option<&RaftCluster>) -> Self {
         let Some(cluster) = cluster else {
             return Self::default();
         };
@@ -199,7 +199,7 @@ impl ClusterFacts {
 /// Whether a change of a cluster should wake its topics and groups. Becoming unavailable does not: each of them would
 /// only find out that its brokers cannot be asked.
 #[must_use]
-pub fn wakes(before: Option<&ClusterFacts>, now: Option<&ClusterFacts>) -> bool {
+pub(crate) fn wakes(before: Option<&ClusterFacts>, now: Option<&ClusterFacts>) -> bool {
     let (Some(before), Some(now)) = (before, now) else {
         return before.is_some() || now.is_some();
     };
@@ -212,7 +212,7 @@ pub fn wakes(before: Option<&ClusterFacts>, now: Option<&ClusterFacts>) -> bool 
 
 /// Returns the problem that prevents all changes in this cluster, if there is one.
 #[must_use]
-pub fn blocker(name: &str, cluster: Option<&ClusterFacts>) -> Option<Problem> {
+pub(crate) fn blocker(name: &str, cluster: Option<&ClusterFacts>) -> Option<Problem> {
     let Some(cluster) = cluster else {
         let message = format!("there is no RaftCluster {name} in this namespace");
         return Some(Problem::new(NOT_FOUND, message));
@@ -237,7 +237,7 @@ pub fn blocker(name: &str, cluster: Option<&ClusterFacts>) -> Option<Problem> {
 
 /// Why a configuration is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Why {
+pub(crate) enum Why {
     /// The broker name does not have it yet.
     Missing,
     /// It existed before the resource, with other values.
@@ -253,28 +253,28 @@ pub enum Why {
 impl Why {
     /// Whether this undoes a change made by others.
     #[must_use]
-    pub fn is_drift(self) -> bool {
+    pub(crate) fn is_drift(self) -> bool {
         matches!(self, Self::Drifted | Self::Deleted)
     }
 }
 
 /// A change at one broker name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Put<C> {
-    pub broker_name: String,
+pub(crate) struct Put<C> {
+    pub(crate) broker_name: String,
     /// The fields to set. All others keep their values.
-    pub config: C,
+    pub(crate) config: C,
     /// Why.
-    pub why: Why,
+    pub(crate) why: Why,
 }
 
 /// The configuration at each broker name, or why it is not known.
-pub type Found<C> = BTreeMap<String, Result<Option<C>, Problem>>;
+pub(crate) type Found<C> = BTreeMap<String, Result<Option<C>, Problem>>;
 
 /// Replaces a missing configuration by a problem where creating it would mean guessing: fields that the resource leaves
 /// open may have values at brokers that could not be asked. A guess would stay forever.
 #[must_use]
-pub fn without_guesses<C: Settings>(wanted: &C, mut found: Found<C>) -> Found<C> {
+pub(crate) fn without_guesses<C: Settings>(wanted: &C, mut found: Found<C>) -> Found<C> {
     let Some(open) = wanted.left_to_others() else {
         return found;
     };
@@ -305,7 +305,7 @@ pub fn without_guesses<C: Settings>(wanted: &C, mut found: Found<C>) -> Found<C>
 /// Returns the changes that give every broker name the specified values. A broker name that lacks the topic or group
 /// gets the remaining values from one that has it.
 #[must_use]
-pub fn puts<C: Settings>(
+pub(crate) fn puts<C: Settings>(
     wanted: &C,
     generation: i64,
     status: &DeclaredStatus,
@@ -344,7 +344,7 @@ pub fn puts<C: Settings>(
 
 /// Returns the Event about a change that was made; `what` is for example `topic orders`.
 #[must_use]
-pub fn notice<C: Settings>(what: &str, put: &Put<C>) -> Option<Notice> {
+pub(crate) fn notice<C: Settings>(what: &str, put: &Put<C>) -> Option<Notice> {
     let named = put.config.named();
     let named: Vec<String> = named
         .iter()
@@ -370,7 +370,7 @@ pub fn notice<C: Settings>(what: &str, put: &Put<C>) -> Option<Notice> {
 
 /// The result of a pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// Brokers were not asked.
     Blocked(Problem),
     /// For each broker name, whether it now has the specified configuration.
@@ -379,7 +379,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Returns all problems.
-    pub fn problems(&self) -> Vec<&Problem> {
+    pub(crate) fn problems(&self) -> Vec<&Problem> {
         match self {
             Self::Blocked(problem) => vec![problem],
             Self::Asked(brokers) => brokers
@@ -392,7 +392,7 @@ impl Outcome {
 
 /// Returns the status after a pass. `name` is the name at the brokers.
 #[must_use]
-pub fn status(
+pub(crate) fn status(
     name: &str,
     generation: i64,
     before: &DeclaredStatus,
@@ -442,7 +442,11 @@ pub fn status(
 /// Returns when to ask unreachable brokers again, which is later the longer they are away; `None` if no retry is
 /// needed.
 #[must_use]
-pub fn again(status: &DeclaredStatus, outcome: &Outcome, now: Timestamp) -> Option<Duration> {
+pub(crate) fn again(
+    status: &DeclaredStatus,
+    outcome: &Outcome,
+    now: Timestamp,
+) -> Option<Duration> {
     let mut problems = outcome.problems().into_iter();
     let first = problems.find(|problem| PASSING.contains(&problem.reason))?;
     let most = if [RESIZING, lanes::NOT_ENDED].contains(&first.reason) {
@@ -467,7 +471,7 @@ pub(super) fn elapsed(since: Timestamp, now: Timestamp) -> Duration {
 
 /// The rank of a resource among those that declare the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Standing {
+pub(crate) enum Standing {
     /// It is the only one.
     Only,
     /// It is the oldest; holds the next one.
@@ -478,7 +482,7 @@ pub enum Standing {
 
 /// The next action for a resource that is being deleted and has our finalizer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Deletion {
+pub(crate) enum Deletion {
     /// Delete it at the brokers.
     AtBrokers,
     /// Ask the brokers again later.
@@ -489,7 +493,7 @@ pub enum Deletion {
 
 /// Decides what to do before asking the brokers.
 #[must_use]
-pub fn deletion(
+pub(crate) fn deletion(
     policy: DeletionPolicy,
     standing: &Standing,
     blocker: Option<&Problem>,
@@ -508,7 +512,11 @@ pub fn deletion(
 
 /// Decides what to do after the brokers failed to delete it. If the cluster is gone, there is nothing to wait for.
 #[must_use]
-pub fn after_failure(problems: &[&Problem], deleted_at: Timestamp, now: Timestamp) -> Deletion {
+pub(crate) fn after_failure(
+    problems: &[&Problem],
+    deleted_at: Timestamp,
+    now: Timestamp,
+) -> Deletion {
     let is_over = elapsed(deleted_at, now) >= DELETION_PATIENCE
         || problems.iter().any(|problem| problem.has_no_cluster());
     if !is_over {

@@ -16,7 +16,7 @@ mod balance;
 pub(crate) mod catalog;
 mod claims;
 mod conditions;
-pub mod declared;
+pub(crate) mod declared;
 mod drain;
 pub(crate) mod expiry;
 mod findings;
@@ -41,7 +41,7 @@ pub(crate) mod restore;
 mod roll;
 mod seats;
 mod security;
-pub mod settings;
+pub(crate) mod settings;
 mod slaves;
 mod spread;
 mod step;
@@ -52,28 +52,31 @@ pub(crate) mod users;
 mod volumes;
 pub(crate) mod writes;
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use k8s_openapi::jiff::Timestamp;
 
-use crate::build::Desired;
-use crate::crd::{GroupStatus, Quantity, RaftClusterStatus, Summary};
-use crate::drift::is_smaller;
-use crate::names::{GroupId, PORT_NAMESRV, cluster_selector, namesrv};
-use crate::observe::{Diagnostics, World};
-use crate::secrets::SecretWrite;
-use crate::validate::{Invalid, ValidCluster};
-
-pub(crate) use self::conditions::WATCH_FAILING;
-pub(crate) use self::health::{plan_health, plan_stale};
-pub use self::notices::Notice;
-pub(crate) use self::objects::other_owner;
-pub use self::removal::{Leftover, LeftoverKind};
-pub use self::step::Step;
-
-use self::group::{Assessment, Finding};
-use self::security::Security;
+pub(crate) use self::{
+    conditions::WATCH_FAILING,
+    health::{plan_health, plan_stale},
+    notices::Notice,
+    objects::other_owner,
+    removal::{Leftover, LeftoverKind},
+    step::Step,
+};
+use self::{
+    group::{Assessment, Finding},
+    security::Security,
+};
+use crate::{
+    build::Desired,
+    crd::{GroupStatus, Quantity, RaftClusterStatus, Summary},
+    drift::is_smaller,
+    names::{GroupId, PORT_NAMESRV, cluster_selector, namesrv},
+    observe::{Diagnostics, World},
+    secrets::SecretWrite,
+    validate::{Invalid, ValidCluster},
+};
 
 /// Interval between passes over a settled cluster when nothing wakes the operator.
 const SETTLED_REQUEUE: Duration = Duration::from_mins(5);
@@ -87,30 +90,30 @@ const ARCHIVED_REQUEUE: Duration = Duration::from_secs(30);
 
 /// The input of a pass.
 #[derive(Debug, Clone, Copy)]
-pub struct Input<'a> {
-    pub cluster: &'a ValidCluster,
+pub(crate) struct Input<'a> {
+    pub(crate) cluster: &'a ValidCluster,
     /// Why the newest specification is invalid. `cluster` is then the last valid one.
-    pub invalid: Option<&'a Invalid>,
+    pub(crate) invalid: Option<&'a Invalid>,
     /// The current status.
-    pub status: &'a RaftClusterStatus,
+    pub(crate) status: &'a RaftClusterStatus,
     /// The observed state.
-    pub world: &'a World,
+    pub(crate) world: &'a World,
     /// Errors for objects that the API server has refused in this pass, in its words.
-    pub refused: &'a [String],
+    pub(crate) refused: &'a [String],
     /// Steps that have failed, the most recent one last.
-    pub failures: &'a [Failure],
+    pub(crate) failures: &'a [Failure],
     /// Transition time for conditions that change.
-    pub now: Timestamp,
+    pub(crate) now: Timestamp,
 }
 
 /// A step that failed when it was last tried. It is tried again, but other steps go first.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
-    pub group: String,
+pub(crate) struct Failure {
+    pub(crate) group: String,
     /// See [`Step::name`].
-    pub step: &'static str,
+    pub(crate) step: &'static str,
     /// The API server's message; `None` if it did not refuse anything.
-    pub refused: Option<String>,
+    pub(crate) refused: Option<String>,
 }
 
 impl Failure {
@@ -121,30 +124,30 @@ impl Failure {
 
 /// The result of planning a pass.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// Objects that are missing or differ, in the order in which to write them.
-    pub apply: Vec<Desired>,
+    pub(crate) apply: Vec<Desired>,
     /// Secrets to write.
-    pub secrets: Vec<SecretWrite>,
+    pub(crate) secrets: Vec<SecretWrite>,
     /// NetworkPolicies that are no longer requested: group and uid.
-    pub remove: Vec<(GroupId, String)>,
+    pub(crate) remove: Vec<(GroupId, String)>,
     /// At most one action, taken after everything else.
-    pub step: Option<Step>,
+    pub(crate) step: Option<Step>,
     /// Failures whose steps are still due.
-    pub failures: Vec<Failure>,
+    pub(crate) failures: Vec<Failure>,
     /// The new status.
-    pub status: RaftClusterStatus,
+    pub(crate) status: RaftClusterStatus,
     /// Events to publish.
-    pub notices: Vec<Notice>,
+    pub(crate) notices: Vec<Notice>,
     /// When to look again if nothing happens before.
-    pub again: Duration,
+    pub(crate) again: Duration,
 }
 
 /// Plans a pass over a cluster with a valid specification.
 ///
 /// # Errors
 /// Fails when a built object cannot be serialized to JSON, which does not happen.
-pub fn plan(input: Input<'_>) -> Result<Plan, serde_json::Error> {
+pub(crate) fn plan(input: Input<'_>) -> Result<Plan, serde_json::Error> {
     let cluster = &ValidCluster {
         security: input.status.security.clone(),
         ..input.cluster.clone()
@@ -154,12 +157,8 @@ pub fn plan(input: Input<'_>) -> Result<Plan, serde_json::Error> {
 }
 
 fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::Error> {
-    let Input {
-        cluster,
-        status: before,
-        world,
-        ..
-    } = input;
+    let Input { cluster, world, .. } = input;
+    let before = input.status;
     let diagnostics = &world.diagnostics;
     let mut groups = assess(input, diagnostics);
     let further = further(cluster, before, world, &mut groups);
@@ -353,7 +352,7 @@ fn without_conditions(input: Input<'_>, groups: &[Assessment]) -> RaftClusterSta
 
 /// Plans a pass over an invalid specification: only the status changes.
 #[must_use]
-pub fn plan_invalid(
+pub(crate) fn plan_invalid(
     invalid: &Invalid,
     before: &RaftClusterStatus,
     generation: Option<i64>,

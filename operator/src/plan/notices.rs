@@ -49,12 +49,12 @@ const DECISIONS: [&str; 4] = [LATER_LEADER_AWAY, MASTER_DOWN, QUORUM_LOST, VOLUM
 
 /// An Event to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Notice {
+pub(crate) struct Notice {
     /// Whether it is a warning.
-    pub warning: bool,
+    pub(crate) warning: bool,
     /// One word.
-    pub reason: String,
-    pub note: String,
+    pub(crate) reason: String,
+    pub(crate) note: String,
 }
 
 pub(super) fn normal(reason: &str, note: String) -> Notice {

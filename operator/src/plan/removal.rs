@@ -21,7 +21,7 @@ pub(super) const REMOVING: &str = "RemovingGroup";
 
 /// Kind of an object that is deleted with its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LeftoverKind {
+pub(crate) enum LeftoverKind {
     /// A Service, for clients or peers.
     Service,
     ConfigMap,
@@ -48,10 +48,10 @@ impl LeftoverKind {
 
 /// An object of a group that was removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leftover {
-    pub kind: LeftoverKind,
-    pub name: String,
-    pub uid: String,
+pub(crate) struct Leftover {
+    pub(crate) kind: LeftoverKind,
+    pub(crate) name: String,
+    pub(crate) uid: String,
 }
 
 /// A group that is being removed.

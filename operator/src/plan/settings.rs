@@ -7,7 +7,7 @@ use std::fmt::Debug;
 use crate::brokers::topics::{SubscriptionGroupConfig, TopicConfig};
 
 /// A configuration, or a part of one: any field may be unset.
-pub trait Settings: Clone + Debug + Default + PartialEq {
+pub(crate) trait Settings: Clone + Debug + Default + PartialEq {
     /// Returns the fields that are set here and missing or different in `present`; the default value if there are none.
     #[must_use]
     fn unlike(&self, present: &Self) -> Self;

@@ -15,7 +15,7 @@ pub(super) const RESIZE: &str = "resize_pod";
 /// An action that is more than writing an object. Each names the state that it was based on, so that it has no effect
 /// if that has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Ask the leader to change its group.
     Change {
         group: GroupId,
@@ -215,7 +215,7 @@ pub enum Step {
 impl Step {
     /// Returns the group that the step is about.
     #[must_use]
-    pub fn group(&self) -> &GroupId {
+    pub(crate) fn group(&self) -> &GroupId {
         match self {
             Self::Change { group, .. }
             | Self::Evict { group, .. }
@@ -290,7 +290,7 @@ impl Step {
 
     /// Returns the kind of step, as a label for metrics.
     #[must_use]
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::FormGroup { .. } => "form_group",
             Self::Change { change, .. } => match change {

@@ -4,18 +4,20 @@
 mod generate;
 mod store;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
-pub use self::store::SecretStore;
-pub(crate) use self::store::read;
-
-use crate::names::{self, cluster_labels};
-use crate::pki::{Bundle, Identity};
-use crate::validate::ValidCluster;
+pub(crate) use self::store::{SecretStore, read};
+use crate::{
+    names::{self, cluster_labels},
+    pki::{Bundle, Identity},
+    validate::ValidCluster,
+};
 
 pub(crate) const CERTIFICATE: &str = "tls.crt";
 pub(crate) const PRIVATE_KEY: &str = "tls.key";
@@ -127,7 +129,7 @@ impl Stored {
 
 /// The observed Secrets of a cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Secrets {
+pub(crate) struct Secrets {
     /// By name: the Secret, or why it cannot be read. Missing ones have no entry.
     pub(crate) found: BTreeMap<String, Result<Stored, String>>,
     /// By name: the last intact content that this process has seen of each Secret that pods mount.
@@ -171,7 +173,7 @@ pub(crate) fn mounted(cluster: &ValidCluster, tls: bool, auth: bool) -> Vec<Stri
 
 /// A Secret to create, or to replace if it is still as it was observed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SecretWrite {
+pub(crate) struct SecretWrite {
     pub(crate) name: String,
     pub(crate) data: Data,
     /// What to add to `data`.

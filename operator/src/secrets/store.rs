@@ -30,7 +30,7 @@ const NO_ANSWER: &str = "the API server does not answer";
 type Memory = HashMap<(String, String), (String, BTreeMap<String, Data>)>;
 
 /// The reconciler's access to Secrets.
-pub struct SecretStore {
+pub(crate) struct SecretStore {
     client: Client,
     memory: Mutex<Memory>,
 }
@@ -44,7 +44,7 @@ impl std::fmt::Debug for SecretStore {
 impl SecretStore {
     /// Reads and writes through `client`.
     #[must_use]
-    pub fn new(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self {
             client,
             memory: Mutex::default(),

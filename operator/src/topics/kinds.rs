@@ -171,7 +171,7 @@ impl Declared for RaftTopic {
     }
 
     async fn get(leader: &Leader, name: &str) -> Result<Seen<TopicConfig>, BrokerError> {
-        let answer = leader.describe_topic(name).await?;
+        let answer = leader.topic(name).await?;
         Ok(Seen {
             present: answer.config,
             wanted: answer.wanted,

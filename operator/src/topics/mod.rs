@@ -70,13 +70,13 @@ const TRIES_BEFORE_REPORT: u32 = 3;
 
 /// Settings: what is watched, and how often it is compared with the brokers.
 #[derive(Clone)]
-pub struct Topics {
+pub(crate) struct Topics {
     /// The API server.
-    pub client: Client,
+    pub(crate) client: Client,
     /// The watched namespaces.
-    pub scope: Scope,
+    pub(crate) scope: Scope,
     /// Interval between comparisons of a resource that is as specified.
-    pub resync: Duration,
+    pub(crate) resync: Duration,
 }
 
 impl std::fmt::Debug for Topics {

@@ -17,10 +17,10 @@ const LOCKING_KEYS: [&str; 3] = ["aclEnable", "authenticationEnabled", "authoriz
 
 /// What the annotations of a resource ask for. Each new value is one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Requests {
-    pub renew_certificates: Option<String>,
-    pub rotate_ca: Option<String>,
-    pub rotate_credentials: Option<String>,
+pub(crate) struct Requests {
+    pub(crate) renew_certificates: Option<String>,
+    pub(crate) rotate_ca: Option<String>,
+    pub(crate) rotate_credentials: Option<String>,
 }
 
 impl Requests {

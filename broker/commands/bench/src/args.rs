@@ -105,7 +105,7 @@ pub struct CommonArgs {
     warmup: u64,
     /// Threads of the generator; connections are spread over them.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
-    pub threads: u32,
+    pub(crate) threads: u32,
     /// Header format of the requests.
     #[arg(long, value_enum, default_value_t = HeaderFormat::Json)]
     header: HeaderFormat,
@@ -169,7 +169,7 @@ pub struct ProduceArgs {
     pub batch: u32,
     /// Begin each body with the time at which it was due, from which `consume` and `pop` measure latency to the microsecond.
     #[arg(long, conflicts_with = "grpc")]
-    pub stamp: bool,
+    pub(crate) stamp: bool,
     /// Keys of each message besides its unique key, separated by spaces; brokers index them.
     #[arg(long, default_value = "")]
     pub keys: String,
@@ -189,7 +189,7 @@ pub struct ProduceArgs {
     timeout_ms: u64,
     /// Write a line `UNIQ_KEY QUEUE_ID QUEUE_OFFSET` for every acknowledged message to this file.
     #[arg(long, value_name = "FILE")]
-    pub ack_log: Option<PathBuf>,
+    pub(crate) ack_log: Option<PathBuf>,
     /// Send with gRPC to these endpoints. The name servers or brokers then serve only to create the topic.
     #[arg(long, value_name = "HOST:PORT;...", value_delimiter = ';', value_parser = parse_endpoint)]
     #[arg(conflicts_with_all = ["transactions", "rate", "ack_log", "header"])]
@@ -227,16 +227,16 @@ pub struct ConsumeArgs {
     pub batch: u32,
     /// Stop once every queue has been read to its end.
     #[arg(long)]
-    pub until_empty: bool,
+    pub(crate) until_empty: bool,
     /// Do not commit offsets.
     #[arg(long)]
-    pub no_commit: bool,
+    pub(crate) no_commit: bool,
     /// Stay behind: pull from a queue again only when the message that was read last is this old. Unit: ms.
     #[arg(long, default_value_t = 0, value_parser = duration_in(Duration::from_millis(1), 0..=86_400_000))]
     pub(crate) lag_ms: u64,
     /// Write a line `UNIQ_KEY QUEUE_ID QUEUE_OFFSET` for every received message to this file.
     #[arg(long, value_name = "FILE")]
-    pub message_log: Option<PathBuf>,
+    pub(crate) message_log: Option<PathBuf>,
 }
 
 /// `raftmq bench pop`.
@@ -255,7 +255,7 @@ pub struct PopArgs {
     pub batch: u32,
     /// Stop when no message has arrived for a second.
     #[arg(long)]
-    pub until_empty: bool,
+    pub(crate) until_empty: bool,
     /// Write a line `UNIQ_KEY QUEUE_ID QUEUE_OFFSET` for every received message to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) message_log: Option<PathBuf>,

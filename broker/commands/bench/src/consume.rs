@@ -33,7 +33,7 @@ pub(crate) struct Reading {
     pub serialize: SerializeType,
     pub from: StartFrom,
     pub batch: u32,
-    pub until_empty: bool,
+    pub(crate) until_empty: bool,
     pub commit: bool,
     /// Age that the last message of a queue must have before the next pull. Unit: ms.
     pub lag_ms: u64,

@@ -40,12 +40,12 @@ const POP: u64 = u64::MAX;
 /// What the connections of a run pop, and how.
 #[derive(Debug, Clone)]
 pub(crate) struct Popping {
-    pub message_log: Option<MessageLog>,
+    pub(crate) message_log: Option<MessageLog>,
     pub group: String,
     /// SQL92 expression that selects messages; `None` selects all.
     pub sql: Option<String>,
     pub batch: u32,
-    pub until_empty: bool,
+    pub(crate) until_empty: bool,
     /// Stop after this many messages of the whole run.
     pub messages: Option<u64>,
 }

@@ -122,7 +122,7 @@ pub(crate) struct Producer {
     pub tally: Rc<RefCell<Tally>>,
     /// Open loop: notified when a message is due.
     pub due: Arc<Notify>,
-    pub ack_log: Option<MessageLog>,
+    pub(crate) ack_log: Option<MessageLog>,
 }
 
 /// State that changes with every message.

@@ -76,13 +76,13 @@ pub(crate) struct Report {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Consumed {
     pub pulls: u64,
-    pub empty_pulls: u64,
-    pub messages_per_pull: f64,
-    pub offsets_missing: u64,
-    pub offsets_repeated: u64,
+    pub(crate) empty_pulls: u64,
+    pub(crate) messages_per_pull: f64,
+    pub(crate) offsets_missing: u64,
+    pub(crate) offsets_repeated: u64,
     /// With `--until-empty`, unless `--messages` has ended the run: whether every queue was read to its end.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reached_end: Option<bool>,
+    pub(crate) reached_end: Option<bool>,
 }
 
 /// The time from the stamp of a message to its arrival.
@@ -145,12 +145,12 @@ impl Percentiles {
 pub(crate) struct ProcessUse {
     pub name: String,
     pub pid: u32,
-    pub cpu_seconds: f64,
+    pub(crate) cpu_seconds: f64,
     /// Processor share; 2.0 means two processors busy all the time.
-    pub cpu_share: f64,
-    pub rss_bytes: u64,
-    pub rss_peak_bytes: u64,
-    pub disk_write_bytes: u64,
+    pub(crate) cpu_share: f64,
+    pub(crate) rss_bytes: u64,
+    pub(crate) rss_peak_bytes: u64,
+    pub(crate) disk_write_bytes: u64,
 }
 
 impl ProcessUse {

@@ -42,15 +42,15 @@ pub(crate) const TICK: Duration = Duration::from_millis(50);
 /// State shared by all connections of a run.
 #[derive(Debug)]
 pub(crate) struct Run {
-    pub connector: Connector,
+    pub(crate) connector: Connector,
     pub clock: SystemClock,
     pub live: Live,
     /// Requests that started before this moment are not measured. Unit: ns since the start.
-    pub measured_from_ns: u64,
+    pub(crate) measured_from_ns: u64,
     /// Pause of a connection before it retries after a failure.
-    pub retry_pause: Duration,
+    pub(crate) retry_pause: Duration,
     /// Those that had a leader at the start. A broker that was named by its address has an empty name.
-    pub broker_names: Vec<String>,
+    pub(crate) broker_names: Vec<String>,
     /// Why the brokers did not let the run begin.
     denial: OnceLock<String>,
     started: Instant,

@@ -40,7 +40,7 @@ pub(crate) struct SendFields<'a> {
     pub producer_group: &'a str,
     pub broker_name: &'a str,
     /// First half of every message key; distinguishes runs and connections.
-    pub key_prefix: u64,
+    pub(crate) key_prefix: u64,
     /// Additional keys, separated by spaces.
     pub keys: &'a str,
     /// Additional properties, encoded.
@@ -142,11 +142,11 @@ impl Payload {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Varying {
     pub opaque: i32,
-    pub born_ms: u64,
+    pub(crate) born_ms: u64,
     /// Makes the key unique; the messages of a batch count up from it.
-    pub sequence: u64,
+    pub(crate) sequence: u64,
     /// The stamp for the bodies, if they get one.
-    pub due_us: Option<u64>,
+    pub(crate) due_us: Option<u64>,
 }
 
 /// A send request to one queue as the Java client writes it, complete except for what is [`Varying`].

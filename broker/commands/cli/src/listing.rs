@@ -19,7 +19,7 @@ const PAUSE_DEFAULT: Duration = Duration::from_secs(2);
 
 /// Arguments of every command that lists something.
 #[derive(Debug, Args)]
-pub struct ListingArgs {
+pub(crate) struct ListingArgs {
     /// Repeat the list until Ctrl-C, every 2 seconds or at the given interval, such as 5s. In a terminal, each list
     /// replaces the previous one.
     #[arg(

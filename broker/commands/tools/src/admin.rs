@@ -55,7 +55,7 @@ pub enum AdminCommand {
 
 /// Selects the group by one of its brokers.
 #[derive(Debug, Args)]
-pub struct GroupArgs {
+pub(crate) struct GroupArgs {
     /// HTTP port of a broker of the group. If another one leads, the request goes there: to the same
     /// port, or to one near it.
     #[arg(long, value_name = "HOST:PORT", default_value = ADDRESS_DEFAULT)]
@@ -105,7 +105,7 @@ pub struct ChangeVotersArgs {
 
 /// Whether to override safety checks of a voter change.
 #[derive(Debug, Args)]
-pub struct ForceArgs {
+pub(crate) struct ForceArgs {
     /// Do it even if no majority of the new voters answers. The group then takes no messages until
     /// enough of them do. Also gives up the unconsumed messages that only the leaving voters have, or
     /// that the new ones have no room for.

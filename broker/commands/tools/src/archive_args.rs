@@ -25,7 +25,7 @@ fn installed_files() -> Vec<PathBuf> {
 
 /// Names an archive by the configuration of a broker, by options, or both.
 #[derive(Debug, Args)]
-pub struct ArchiveArgs {
+pub(crate) struct ArchiveArgs {
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
     /// URL of the archive [default: from the configuration].

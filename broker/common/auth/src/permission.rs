@@ -78,7 +78,7 @@ pub struct Permission<'a> {
     pub action: Action,
     pub resource: Resource<'a>,
     /// Actions of which any one does instead.
-    pub alternatives: &'static [Action],
+    pub(crate) alternatives: &'static [Action],
 }
 
 impl<'a> Permission<'a> {

@@ -40,9 +40,9 @@ pub struct AuthConfig {
     /// `aclEnable`: both, with the accounts of `plain_acl.yml`.
     pub plain_acl: bool,
     /// `plainAclPath` (own key); default `conf/plain_acl.yml` in `ROCKETMQ_HOME`.
-    pub plain_acl_path: Option<PathBuf>,
+    pub(crate) plain_acl_path: Option<PathBuf>,
     /// `migrateAuthFromV1Enabled`.
-    pub migrate_plain_acl: bool,
+    pub(crate) migrate_plain_acl: bool,
     /// `authAuditOnly` (own key).
     pub audit_only: bool,
     /// `authenticationWhitelist`.
@@ -50,11 +50,11 @@ pub struct AuthConfig {
     /// `authorizationWhitelist`.
     pub authorization_whitelist: RequestList,
     /// `initAuthenticationUser`, as JSON.
-    pub initial_user: Secret,
+    pub(crate) initial_user: Secret,
     /// `innerClientAuthenticationCredentials`, as JSON.
     pub inner_user: Secret,
     /// `innerClientCredentialsPath` (own key): a file with the same JSON.
-    pub inner_user_path: Option<PathBuf>,
+    pub(crate) inner_user_path: Option<PathBuf>,
     /// `metricsAuthenticationEnabled` (own key).
     pub protect_metrics: bool,
     loaded: Loaded,

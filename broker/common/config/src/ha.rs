@@ -30,14 +30,14 @@ pub struct HaConfig {
     /// slave asks the name servers.
     pub master_address: Option<String>,
     /// `brokerIP2`: the host by which other brokers reach this one; default `brokerIP1`.
-    pub broker_ip2: Option<String>,
+    pub(crate) broker_ip2: Option<String>,
     /// `inSyncReplicas`: brokers that must have a message before `SYNC_MASTER` acknowledges it, the
     /// master included. Not set: see [`InSyncRule`].
     pub in_sync_replicas: Option<u32>,
     /// `minInSyncReplicas`: least number to which `enableAutoInSyncReplicas` may lower that.
-    pub min_in_sync_replicas: u32,
+    pub(crate) min_in_sync_replicas: u32,
     /// `enableAutoInSyncReplicas`: fewer brokers suffice while fewer are in sync.
-    pub auto_in_sync_replicas: Option<bool>,
+    pub(crate) auto_in_sync_replicas: Option<bool>,
     /// `slaveTimeout`: how long a send waits for slaves. Unit: ms. RocketMQ's default is 3 s, after which
     /// its clients have given up.
     pub slave_timeout_ms: u64,

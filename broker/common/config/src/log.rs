@@ -60,7 +60,7 @@ pub struct RetentionConfig {
     /// `deleteWhen`: hours of the day in which expired segments are deleted.
     pub delete_when_hours: Vec<u8>,
     /// `fileReservedTime`: age at which a segment expires. Unit: hours; 0 = as soon as it is full.
-    pub file_reserved_hours: u64,
+    pub(crate) file_reserved_hours: u64,
     /// `diskMaxUsedSpaceRatio`: expired segments are deleted at any hour above it. Unit: %.
     pub max_used_ratio: u8,
     /// `diskSpaceCleanForciblyRatio`: unexpired segments are deleted too above it; at least the

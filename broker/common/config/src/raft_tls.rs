@@ -14,7 +14,7 @@ pub struct RaftTlsConfig {
     /// `raftTlsKeyPath`.
     pub key_path: Option<PathBuf>,
     /// `raftTlsTrustCertPath`.
-    pub trust_cert_path: Option<PathBuf>,
+    pub(crate) trust_cert_path: Option<PathBuf>,
 }
 
 impl Default for RaftTlsConfig {

@@ -118,7 +118,7 @@ pub struct TlsConfig {
     /// `tls.enable`, which means the same.
     pub enable: bool,
     /// `tls.config.file`.
-    pub config_file: Option<PathBuf>,
+    pub(crate) config_file: Option<PathBuf>,
     /// `tls.test.mode.enable`: without a configured certificate, a self-signed one is used.
     pub test_mode: bool,
     /// `tls.server.need.client.auth`.

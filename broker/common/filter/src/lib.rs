@@ -14,7 +14,7 @@ mod tests;
 use parser::Expression;
 
 /// Maximum length of a selector. Unit: bytes.
-pub const SELECTOR_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const SELECTOR_BYTES_MAX: usize = 64 * 1024;
 
 /// Why a text is not a valid selector.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -22,7 +22,7 @@ pub trait Clock: Send + Sync + Debug {
 
 /// Returns the day of the month, from 1, of a local time in ms since 1970.
 #[must_use]
-pub fn day_of_month(local_ms: u64) -> u32 {
+pub(crate) fn day_of_month(local_ms: u64) -> u32 {
     let date = i64::try_from(local_ms)
         .ok()
         .and_then(DateTime::from_timestamp_millis);

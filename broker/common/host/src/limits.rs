@@ -6,7 +6,7 @@ use std::time::Duration;
 // --- connections -----------------------------------------------------------------------------
 
 /// Connections that the kernel queues for `accept`. Source: Netty's default in RocketMQ, 1024.
-pub const ACCEPT_BACKLOG: u32 = 1024;
+pub(crate) const ACCEPT_BACKLOG: u32 = 1024;
 
 /// Connections that one listener serves at a time; further ones are closed at once and counted. An
 /// idle one holds a read buffer of [`READ_BUFFER_BYTES_FIRST`] and a task, about 10 KB, so that all
@@ -15,7 +15,7 @@ pub const CONNECTIONS_MAX: usize = 10_000;
 
 /// Shortest time between two log lines about refused connections, so that clients that connect in a
 /// loop cannot fill the disk with them. A metric counts each.
-pub const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Timeout for opening a TCP connection, name resolution included. Source: RocketMQ's
 /// `connectTimeoutMillis`, 3 s.
@@ -29,15 +29,15 @@ pub const CONNECTION_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Size of a connection's read buffer. One read then takes in a burst of small requests. A larger
 /// frame grows the buffer, and is the last one in it.
-pub const READ_BUFFER_BYTES_MIN: usize = 16 * 1024;
+pub(crate) const READ_BUFFER_BYTES_MIN: usize = 16 * 1024;
 
 /// Size of the read buffer of a connection that never received more at once: most of ten thousand
 /// connections only send a heartbeat now and then.
-pub const READ_BUFFER_BYTES_FIRST: usize = 2 * 1024;
+pub(crate) const READ_BUFFER_BYTES_FIRST: usize = 2 * 1024;
 
 /// A read buffer is replaced when less than one part in `READ_SPARE_PART` of it is free. Small requests that arrive
 /// one by one therefore fill at least three quarters of a buffer, which lives as long as their bodies.
-pub const READ_SPARE_PART: usize = 4;
+pub(crate) const READ_SPARE_PART: usize = 4;
 
 /// Longest time from the first byte of a frame to its last, not counting time in which it waits for memory. The
 /// largest frame, 16 MiB, then needs 4.5 Mbit/s; a client gives up its send long before, after 3 s.
@@ -55,11 +55,11 @@ pub const WRITE_BUFFER_BYTES_IDLE: usize = 4 * 1024;
 pub const WRITE_BUFFER_IDLE_TIME: Duration = Duration::from_secs(1);
 
 /// A connection whose peer accepts no byte for this long is closed.
-pub const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Slowest peer that is written to, in addition to [`WRITE_STALL_TIMEOUT`]. Unit: bytes/s. A consumer gives up a pull
 /// after 30 s, and a full response has 256 KiB, so less than half of this rate is of no use.
-pub const WRITE_BYTES_PER_SECOND_MIN: usize = 16 * 1024;
+pub(crate) const WRITE_BYTES_PER_SECOND_MIN: usize = 16 * 1024;
 
 /// Longest text of a request that changes the configuration: each unknown key in it is compared with
 /// all known ones. Unit: bytes. All keys with their values take about 5 KiB.

@@ -12,7 +12,7 @@ pub fn of_this_machine() -> u64 {
 }
 
 /// Returns the memory that another process of this machine may use. Unit: bytes.
-pub fn of_process(pid: u32) -> u64 {
+pub(crate) fn of_process(pid: u32) -> u64 {
     bytes_of(|path| {
         let path = match path {
             "/proc/self/cgroup" => format!("/proc/{pid}/cgroup"),

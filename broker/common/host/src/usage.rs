@@ -62,7 +62,7 @@ pub(crate) fn open_files_max() -> u64 {
 
 /// Returns whether few enough files are open for another client to connect.
 #[must_use]
-pub fn has_files_for_clients() -> bool {
+pub(crate) fn has_files_for_clients() -> bool {
     // The system gives a new file the lowest free number.
     let Ok(next) = io::stdin().as_fd().try_clone_to_owned() else {
         return false;

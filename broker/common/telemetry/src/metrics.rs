@@ -351,7 +351,7 @@ pub struct RequestMetrics {
     /// Requests answered; `code` is the name of the request code, `result` of the response code.
     pub total: IntCounterVec,
     /// Times a limit was reached; `limit` is the name of its constant in lower case.
-    pub limit_reached_total: IntCounterVec,
+    pub(crate) limit_reached_total: IntCounterVec,
     /// From a send request's last byte read to its answer handed to the socket.
     pub send_seconds: Histogram,
     /// Messages acknowledged to producers.
@@ -475,9 +475,9 @@ pub struct ConnectionMetrics {
     /// Connections open now.
     pub open: IntGaugeVec,
     /// Connections accepted.
-    pub accepted_total: IntCounterVec,
+    pub(crate) accepted_total: IntCounterVec,
     /// Connections closed at once because their listener was full.
-    pub refused_total: IntCounterVec,
+    pub(crate) refused_total: IntCounterVec,
 }
 
 impl ConnectionMetrics {

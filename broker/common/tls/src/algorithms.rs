@@ -13,7 +13,7 @@ use crate::TlsError;
 /// Returns the cryptography, with all its cipher suites. As in browsers, AES-128 comes first: it is the fastest, and as
 /// strong as the key exchange.
 #[must_use]
-pub fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     #[expect(
         deprecated,
         reason = "ring has no post-quantum key exchange, but needs only a C compiler"

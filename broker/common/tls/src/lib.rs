@@ -20,19 +20,18 @@ mod verify;
 
 use std::time::Duration;
 
+pub(crate) use self::{algorithms::provider, reloading::Reloading};
 pub use self::{
-    algorithms::provider,
     client::{ClientOptions, TlsNet},
     error::TlsError,
     interruptible::Interruptible,
     peeked::{Peeked, Transport},
     pem::{Material, PemFile, PemFiles, expiry_of, fuzz_pem, fuzz_pem_example},
     process::{Admitted, Protocol, Tls},
-    reloading::Reloading,
 };
 
 /// Timeout for a handshake, from its first byte. Source: Netty, and so RocketMQ.
-pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time that a broker has to register again when a switch to TLS ends its plain connection. A name server otherwise
 /// drops a broker's routes with its connection.

@@ -79,7 +79,7 @@ pub struct Material {
     /// A certificate chain, and the key that belongs to it.
     pub identity: Option<Arc<CertifiedKey>>,
     /// Never empty.
-    pub roots: Option<Arc<RootCertStore>>,
+    pub(crate) roots: Option<Arc<RootCertStore>>,
     pub(crate) summaries: Vec<Summary>,
 }
 

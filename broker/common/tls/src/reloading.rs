@@ -16,7 +16,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 type Build<T> = dyn Fn(&Material) -> Result<T, TlsError> + Send + Sync;
 
 /// A value that is built from files, and built again when they change. Clones share it.
-pub struct Reloading<T>(Arc<Shared<T>>);
+pub(crate) struct Reloading<T>(Arc<Shared<T>>);
 
 struct Shared<T> {
     files: PemFiles,
@@ -47,7 +47,7 @@ impl<T> fmt::Debug for Reloading<T> {
 
 impl<T: Send + Sync + 'static> Reloading<T> {
     /// Reads the files. An expired certificate only gets a warning, because it can be replaced at run time.
-    pub fn load(
+    pub(crate) fn load(
         files: PemFiles,
         build: impl Fn(&Material) -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
@@ -75,13 +75,13 @@ impl<T: Send + Sync + 'static> Reloading<T> {
 
     /// Returns the value in force.
     #[must_use]
-    pub fn current(&self) -> Arc<T> {
+    pub(crate) fn current(&self) -> Arc<T> {
         Arc::clone(&self.0.loaded.load().value)
     }
 
     /// Returns the SHA-256 of the certificate file and of the trust file in force, by configuration key.
     #[must_use]
-    pub fn digests(&self) -> BTreeMap<String, String> {
+    pub(crate) fn digests(&self) -> BTreeMap<String, String> {
         let loaded = self.0.loaded.load();
         let summaries = loaded.summaries.iter();
         summaries
@@ -90,7 +90,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
     }
 
     /// Reloads the files and keeps their metrics up to date. Never returns, and never wakes if there are no files.
-    pub async fn follow(&self, metrics: &TlsMetrics) {
+    pub(crate) async fn follow(&self, metrics: &TlsMetrics) {
         if self.0.files.iter().next().is_none() {
             return pending().await;
         }

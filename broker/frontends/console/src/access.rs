@@ -80,12 +80,12 @@ pub(crate) struct Access {
     pub broker: Arc<Broker>,
     pub caller: Caller,
     pub session: Option<Session>,
-    pub is_tls: bool,
+    pub(crate) is_tls: bool,
 }
 
 impl Access {
     /// Whether the caller may see the messages of a topic. Asked for each message read from [`Self::machine`].
-    pub fn may_read(&self, topic: &str) -> bool {
+    pub(crate) fn may_read(&self, topic: &str) -> bool {
         self.may(Permission::to_read(topic))
     }
 
@@ -100,7 +100,7 @@ impl Access {
     }
 
     /// Opens an account in the memory budget of this broker.
-    pub fn account(&self) -> Arc<Account> {
+    pub(crate) fn account(&self) -> Arc<Account> {
         self.broker.budget.account()
     }
 
@@ -111,7 +111,7 @@ impl Access {
     }
 
     /// Returns who the caller is.
-    pub fn visitor(&self) -> Visitor {
+    pub(crate) fn visitor(&self) -> Visitor {
         Visitor {
             user: self.caller.user().map(str::to_owned),
             has_session: self.session.is_some(),
@@ -163,7 +163,7 @@ impl Access {
     ///
     /// # Errors
     /// When the index of this broker cannot be read.
-    pub fn offset_since(&self, queue: u32, time_ms: u64) -> Result<u64, StoreError> {
+    pub(crate) fn offset_since(&self, queue: u32, time_ms: u64) -> Result<u64, StoreError> {
         self.broker.node.offset_since(queue, time_ms)
     }
 
@@ -171,7 +171,7 @@ impl Access {
     ///
     /// # Errors
     /// When the index of this broker cannot be read.
-    pub fn next_timers(&self, most: usize) -> Result<Vec<TimerUnit>, StoreError> {
+    pub(crate) fn next_timers(&self, most: usize) -> Result<Vec<TimerUnit>, StoreError> {
         self.broker.services.timers.upcoming().first(most)
     }
 
@@ -196,7 +196,7 @@ impl Access {
 
     /// Queries each name server that this broker registers with. Returns its address, with its
     /// response if one arrived in time.
-    pub async fn ask_name_servers(
+    pub(crate) async fn ask_name_servers(
         &self,
         request: RemotingCommand,
     ) -> Vec<(String, Option<RemotingCommand>)> {
@@ -231,12 +231,12 @@ impl Access {
     }
 
     /// Has the leader change the members. The error says why the change was not made, or that its outcome is unknown.
-    pub async fn change_members(&self, change: MemberChange) -> Result<(), String> {
+    pub(crate) async fn change_members(&self, change: MemberChange) -> Result<(), String> {
         members::change(&self.broker, &self.caller, change).await
     }
 
     /// Sends a request to a broker of another name; `None` if it does not respond in time.
-    pub async fn ask_broker(
+    pub(crate) async fn ask_broker(
         &self,
         address: String,
         request: RemotingCommand,

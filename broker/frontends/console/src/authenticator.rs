@@ -90,7 +90,7 @@ impl Authenticator {
     }
 
     /// Whether a request has come over TLS.
-    pub fn is_tls(&self, request: &Request) -> bool {
+    pub(crate) fn is_tls(&self, request: &Request) -> bool {
         request.extensions().get() == Some(&Transport::Tls)
     }
 
@@ -135,7 +135,7 @@ impl Authenticator {
     }
 
     /// Ends the session of a request, and returns what removes its cookie.
-    pub fn sign_out(&self, request: &Request) -> HeaderValue {
+    pub(crate) fn sign_out(&self, request: &Request) -> HeaderValue {
         self.end_session(request);
         self.cookie(request, "")
     }
@@ -172,10 +172,10 @@ impl SignInError {
 
 /// Who is looking at a page.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Visitor {
+pub(crate) struct Visitor {
     /// `None` for an anonymous visitor.
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// False for a user who sends the secret with each request, and so cannot sign out.
-    pub has_session: bool,
-    pub is_tls: bool,
+    pub(crate) has_session: bool,
+    pub(crate) is_tls: bool,
 }

@@ -27,7 +27,7 @@ pub(crate) struct Line {
 /// A chart, with its values as text for screen readers.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Chart {
-    pub title: &'static str,
+    pub(crate) title: &'static str,
     /// Label of the upper edge.
     pub top: String,
     pub lines: Vec<Line>,

@@ -123,7 +123,7 @@ pub(crate) fn token(headers: &HeaderMap, is_tls: bool) -> (String, Option<Header
 }
 
 /// Returns the name and the value of each cookie of a request.
-pub fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
     let cookies = headers.get_all(header::COOKIE).into_iter();
     let cookies = cookies.filter_map(|cookies| cookies.to_str().ok());
     let pairs = cookies.flat_map(|cookies| cookies.split(';'));

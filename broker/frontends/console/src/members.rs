@@ -47,7 +47,7 @@ pub(crate) struct Wanted {
     /// Node id.
     pub id: u64,
     /// The voter to be replaced by this one.
-    pub instead_of: Option<u64>,
+    pub(crate) instead_of: Option<u64>,
 }
 
 /// The consequences of a change, for confirmation.

@@ -49,7 +49,7 @@ pub(crate) enum Health {
 pub(crate) struct MemberRow {
     pub id: u64,
     pub name: String,
-    pub is_voter: bool,
+    pub(crate) is_voter: bool,
     /// Whether it serves this page.
     pub is_here: bool,
     pub raft_address: String,
@@ -106,7 +106,7 @@ pub(crate) struct Overview {
     pub is_joint: bool,
     pub members: Vec<MemberRow>,
     /// Total activity of all members, by interval.
-    pub samples: BTreeMap<u64, Sample>,
+    pub(crate) samples: BTreeMap<u64, Sample>,
     /// Oldest first.
     pub elections: Vec<Election>,
 }

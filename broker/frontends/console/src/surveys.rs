@@ -56,7 +56,7 @@ fn lead(access: &Access) -> (u64, Option<u64>) {
 impl Surveys {
     /// Renews the survey unless it is fresh. If it `is_needed`, waits until there is one that can be shown.
     pub(crate) async fn renew(self: &Arc<Self>, access: &Arc<Access>, is_needed: bool) {
-        let (mut newest, lead) = (self.newest.subscribe(), lead(&**access));
+        let (mut newest, lead) = (self.newest.subscribe(), lead(access));
         let known = newest
             .borrow_and_update()
             .as_ref()

@@ -19,11 +19,11 @@ pub(crate) struct Call {
     /// When the client gives up.
     pub deadline: Instant,
     /// Pays for the memory of the answer.
-    pub account: Arc<Account>,
+    pub(crate) account: Arc<Account>,
     /// Set at the owner of a send that its entry may repeat.
     pub attempt: Option<Attempt>,
     /// Set at the entry of a receive. Becomes true when the client says that it terminates.
-    pub termination: Option<Arc<AtomicBool>>,
+    pub(crate) termination: Option<Arc<AtomicBool>>,
 }
 
 impl Call {

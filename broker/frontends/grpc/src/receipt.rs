@@ -42,7 +42,7 @@ const ACKS_MAX: usize = 1_024;
 pub(crate) struct Handle<'a> {
     pub pop: ReceiptHandle<'a>,
     pub physical_offset: i64,
-    pub lite_topic: Option<&'a str>,
+    pub(crate) lite_topic: Option<&'a str>,
 }
 
 impl<'a> Handle<'a> {

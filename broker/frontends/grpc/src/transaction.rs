@@ -23,7 +23,7 @@ use crate::{
 /// Written as `half_offset-physical_offset-broker_name`.
 pub(crate) struct TransactionId<'a> {
     pub broker_name: &'a str,
-    pub half_offset: u64,
+    pub(crate) half_offset: u64,
     pub physical_offset: u64,
 }
 

@@ -157,20 +157,20 @@ impl Admin {
 
     /// Returns the operations as the user that sends a request may use them. The HTTP port asks for each request,
     /// except for probes and open metrics.
-    pub fn authenticate(&self, request: &Request) -> Result<Arc<Self>, SignInError> {
+    pub(crate) fn authenticate(&self, request: &Request) -> Result<Arc<Self>, SignInError> {
         let caller = Client::new(&self.broker, request, Listener::Admin)?.by_header()?;
         Ok(Arc::new(Self::new(Arc::clone(&self.broker), caller)))
     }
 
     /// Returns the operations that serve `/metrics`, if that is exempt from authentication.
-    pub fn for_open_metrics(&self) -> Option<Arc<Self>> {
+    pub(crate) fn for_open_metrics(&self) -> Option<Arc<Self>> {
         let is_exempt =
             self.broker.services.auth.is_on() && !self.broker.config().auth.protect_metrics;
         is_exempt.then(|| Arc::new(self.as_member()))
     }
 
     /// Fails if the caller lacks a permission. For calls of several steps, which must not be denied halfway.
-    pub fn require(&self, permission: Permission<'_>) -> Result<(), AdminError> {
+    pub(crate) fn require(&self, permission: Permission<'_>) -> Result<(), AdminError> {
         // In audit mode, the operation that follows makes the report.
         if self.caller.may(permission) {
             return Ok(());
@@ -181,7 +181,7 @@ impl Admin {
     }
 
     /// Waits until the caller may no longer read the status. Returns whether it is still a valid user.
-    pub async fn until_revoked(&self) -> bool {
+    pub(crate) async fn until_revoked(&self) -> bool {
         self.caller
             .until_revoked(&[Permission::cluster(Action::Get)])
             .await;
@@ -189,7 +189,7 @@ impl Admin {
     }
 
     /// Fails if the caller may not read the status and the metrics of this node.
-    pub fn authorize_status(&self) -> Result<(), AdminError> {
+    pub(crate) fn authorize_status(&self) -> Result<(), AdminError> {
         self.authorize(ViewCluster).map(|_| ())
     }
 
@@ -213,7 +213,7 @@ impl Admin {
     }
 
     /// Returns how this node is, for the view of the cluster.
-    pub fn vitals(&self) -> Vitals {
+    pub(crate) fn vitals(&self) -> Vitals {
         let asked = self.authorize(ViewCluster);
         let vitals = asked.map(|asked| self.broker.services.monitoring.vitals(asked));
         vitals.unwrap_or_default()
@@ -235,12 +235,12 @@ impl Admin {
     }
 
     /// Whether metrics are also wanted under RocketMQ's names.
-    pub fn exports_rocketmq_names(&self) -> bool {
+    pub(crate) fn exports_rocketmq_names(&self) -> bool {
         self.broker.config().exports_rocketmq_metrics()
     }
 
     /// Returns those metrics in the Prometheus text format; none for a caller that may not read them.
-    pub async fn rocketmq_metrics(&self) -> String {
+    pub(crate) async fn rocketmq_metrics(&self) -> String {
         match self.authorize(ViewCluster) {
             Ok(asked) => {
                 self.broker
@@ -321,7 +321,7 @@ impl Admin {
     }
 
     /// Removes node `id`, which must not be a voter, from the group. Idempotent.
-    pub async fn remove_learner(&self, id: u64) -> Result<(), AdminError> {
+    pub(crate) async fn remove_learner(&self, id: u64) -> Result<(), AdminError> {
         let asked = self.authorize(RemoveLearner { id })?;
         let done = self.broker.services.membership.remove_learner(asked).await;
         done.map_err(|error| self.change_error(error))
@@ -351,7 +351,7 @@ impl Admin {
     }
 
     /// Returns the configuration of a subscription group, like [`topic`](Self::topic).
-    pub async fn subscription_group(
+    pub(crate) async fn subscription_group(
         &self,
         group: String,
     ) -> Result<Option<SubscriptionGroupConfig>, AdminError> {
@@ -365,13 +365,16 @@ impl Admin {
     }
 
     /// Like [`topic`](Self::topic), as the basis of a change. It takes the permission of that change.
-    pub async fn topic_to_change(&self, topic: String) -> Result<Option<TopicConfig>, AdminError> {
+    pub(crate) async fn topic_to_change(
+        &self,
+        topic: String,
+    ) -> Result<Option<TopicConfig>, AdminError> {
         self.require(Permission::topic(Action::Create, &topic))?;
         self.as_member().topic(topic).await
     }
 
     /// Like [`topic_to_change`](Self::topic_to_change), for a subscription group.
-    pub async fn group_to_change(
+    pub(crate) async fn group_to_change(
         &self,
         group: String,
     ) -> Result<Option<SubscriptionGroupConfig>, AdminError> {
@@ -380,7 +383,7 @@ impl Admin {
     }
 
     /// Changes a topic or a group, if this node leads. If another node takes over meanwhile, that one makes the change.
-    pub async fn change_metadata(&self, change: MetadataChange) -> Result<(), AdminError> {
+    pub(crate) async fn change_metadata(&self, change: MetadataChange) -> Result<(), AdminError> {
         self.check_leads().await?;
         // A deletion takes several log entries. In its own task it is completed even if the call is dropped.
         let applied = tokio::spawn(self.clone().apply(change));
@@ -388,7 +391,7 @@ impl Admin {
     }
 
     /// Makes a request of the cluster's catalog. Returns `None` if there is none.
-    pub async fn ask_catalog(
+    pub(crate) async fn ask_catalog(
         &self,
         request: CatalogRequest,
     ) -> Result<Option<CatalogAnswer>, AdminError> {
@@ -414,20 +417,20 @@ impl Admin {
     }
 
     /// Returns what the catalog says that a topic is to be under this broker name.
-    pub fn wanted_topic(&self, topic: &str) -> Option<TopicConfig> {
+    pub(crate) fn wanted_topic(&self, topic: &str) -> Option<TopicConfig> {
         let get = self.authorize(GetTopic { topic }).ok()?;
         self.broker.services.metadata.wanted_topic(get)
     }
 
     /// Returns how many queues of a topic must be readable for the consumer groups to get all that they are owed.
-    pub async fn read_queues_needed(&self, topic: &str) -> Result<Option<u32>, AdminError> {
+    pub(crate) async fn read_queues_needed(&self, topic: &str) -> Result<Option<u32>, AdminError> {
         let asked = self.authorize(GetUsage::new(topic, BTreeMap::new()))?;
         let needed = self.broker.services.storage.read_queues_needed(asked).await;
         needed.map(Some).map_err(|error| self.change_error(error))
     }
 
     /// Returns what a group has to do with lanes, like [`topic`](Self::topic).
-    pub async fn view_lane(&self, group: &str) -> Result<LaneView, AdminError> {
+    pub(crate) async fn view_lane(&self, group: &str) -> Result<LaneView, AdminError> {
         let get = self.authorize(GetGroup {
             group,
             or_default: false,
@@ -450,7 +453,11 @@ impl Admin {
     }
 
     /// Gives up a broker name that no name server lists, if this node leads. Idempotent.
-    pub async fn forget_name(&self, name: &str, only_if_drained: bool) -> Result<(), AdminError> {
+    pub(crate) async fn forget_name(
+        &self,
+        name: &str,
+        only_if_drained: bool,
+    ) -> Result<(), AdminError> {
         let asked = self.authorize(ForgetName::new(name))?;
         self.check_leads().await?;
         let (services, failed) = (&self.broker.services, |error| self.change_error(error));
@@ -468,7 +475,7 @@ impl Admin {
     }
 
     /// Asks the name servers to forget a topic's route, unless another broker name has the topic.
-    pub async fn forget_route(&self, topic: &str) {
+    pub(crate) async fn forget_route(&self, topic: &str) {
         // A caller that is denied here could not delete the topic either.
         let Ok(forget) = self.authorize(ForgetRoute { topic }) else {
             return;
@@ -502,7 +509,7 @@ impl Admin {
     }
 
     /// Creates or replaces a user, if this node leads. Returns whether that changed anything.
-    pub async fn put_user(&self, user: User) -> Result<bool, AdminError> {
+    pub(crate) async fn put_user(&self, user: User) -> Result<bool, AdminError> {
         let user = users::from_message(user).map_err(|error| AdminError::Invalid(error.0))?;
         let asked = self.authorize(PutUser { user })?;
         let done = self.broker.services.users.put(asked).await;
@@ -510,7 +517,7 @@ impl Admin {
     }
 
     /// Deletes a user, if this node leads. It must have the owner, unless that is empty. Idempotent.
-    pub async fn delete_user(&self, name: String, owner: String) -> Result<(), AdminError> {
+    pub(crate) async fn delete_user(&self, name: String, owner: String) -> Result<(), AdminError> {
         let asked = self.authorize(DeleteUser {
             name: &name,
             owner: &owner,
@@ -561,14 +568,14 @@ impl Admin {
     }
 
     /// Returns the broker names that the archive of a restore has of its cluster.
-    pub async fn restorable_names(&self) -> Result<Vec<String>, AdminError> {
+    pub(crate) async fn restorable_names(&self) -> Result<Vec<String>, AdminError> {
         let asked = self.authorize(PlanRestore)?;
         let done = self.broker.services.archive.restorable_names(asked).await;
         done.map_err(|error| self.change_error(error))
     }
 
     /// Returns what a restore as configured would do; `None` if the bucket has no archive of this broker name.
-    pub async fn plan_restore(&self) -> Result<Option<RestorePlan>, AdminError> {
+    pub(crate) async fn plan_restore(&self) -> Result<Option<RestorePlan>, AdminError> {
         let asked = self.authorize(PlanRestore)?;
         let done = self.broker.services.archive.plan_restore(asked).await;
         done.map_err(|error| self.change_error(error))
@@ -580,7 +587,7 @@ impl Admin {
     }
 
     /// Returns a hash of the broker's current configuration.
-    pub fn config_hash(&self) -> String {
+    pub(crate) fn config_hash(&self) -> String {
         self.broker.config().fingerprint()
     }
 

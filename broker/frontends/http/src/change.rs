@@ -11,7 +11,7 @@ use serde_json::json;
 
 /// A change of a topic or a subscription group. Each may be repeated.
 #[derive(Debug, Clone)]
-pub enum MetadataChange {
+pub(crate) enum MetadataChange {
     /// Creates or changes a topic. An attribute `+key` is set, `-key` is removed, and the others stay.
     PutTopic(TopicConfig),
     /// Deletes a topic with its messages and consumer offsets.

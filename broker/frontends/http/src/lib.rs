@@ -49,9 +49,9 @@ use raftmq_telemetry::{
 use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 
+pub(crate) use self::change::MetadataChange;
 pub use self::{
-    admin::Admin, change::MetadataChange, error::AdminError, import::Reception,
-    startup::StartupServer, tls::HttpTls,
+    admin::Admin, error::AdminError, import::Reception, startup::StartupServer, tls::HttpTls,
 };
 use self::{listener::HttpListener, service::AdminService};
 

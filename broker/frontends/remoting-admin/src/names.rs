@@ -10,7 +10,7 @@ use raftmq_remoting::{ResponseCode, body};
 use super::{Handled, Refusal, Request, success};
 
 pub(super) fn list(broker: &Broker, request: &Request) -> Handled {
-    request.authorize(ListNames::default())?;
+    request.authorize(ListNames)?;
     let members = broker.services.catalog.member_names();
     let names = broker.services.monitoring.other_names();
     let ids = broker

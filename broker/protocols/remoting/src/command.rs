@@ -10,9 +10,9 @@ use crate::{
 };
 
 /// `flag` bit: the command is a response.
-pub const FLAG_RESPONSE: i32 = 0x1;
+pub(crate) const FLAG_RESPONSE: i32 = 0x1;
 /// `flag` bit: the sender expects no response.
-pub const FLAG_ONEWAY: i32 = 0x2;
+pub(crate) const FLAG_ONEWAY: i32 = 0x2;
 
 /// Form of the header. A response uses the form of its request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -36,7 +36,7 @@ impl SerializeType {
 
     /// Returns the form with the given number, if there is one.
     #[must_use]
-    pub fn from_number(number: u8) -> Option<Self> {
+    pub(crate) fn from_number(number: u8) -> Option<Self> {
         match number {
             0 => Some(Self::Json),
             1 => Some(Self::RocketMq),

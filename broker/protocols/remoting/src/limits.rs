@@ -12,10 +12,10 @@ pub const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(crate) const MALFORMED_BYTES_MAX: usize = 64 * 1024;
 
 /// Most extFields in one header. RocketMQ's largest header has about twenty; hooks add a few.
-pub const EXT_FIELDS_MAX: usize = 1024;
+pub(crate) const EXT_FIELDS_MAX: usize = 1024;
 
 /// Deepest accepted nesting of JSON. RocketMQ's deepest body has six levels.
-pub const JSON_DEPTH_MAX: usize = 64;
+pub(crate) const JSON_DEPTH_MAX: usize = 64;
 
 /// Longest message body by default. Unit: bytes. Source: RocketMQ `maxMessageSize`.
 pub const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -27,11 +27,11 @@ pub const PROPERTIES_BYTES_MAX: usize = i16::MAX as usize;
 pub const MESSAGE_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
 /// Longest topic name a client may use. Unit: bytes. Source: RocketMQ `Validators`.
-pub const TOPIC_BYTES_MAX: usize = 127;
+pub(crate) const TOPIC_BYTES_MAX: usize = 127;
 
 /// Longest name of a retry or dead-letter topic. Unit: bytes. Source: RocketMQ
 /// `RETRY_OR_DLQ_TOPIC_MAX_LENGTH`.
-pub const RETRY_TOPIC_BYTES_MAX: usize = 255;
+pub(crate) const RETRY_TOPIC_BYTES_MAX: usize = 255;
 
 /// Longest group name. Unit: bytes. Source: RocketMQ 5.3.4; keeps its retry topics within their limit.
 pub const GROUP_BYTES_MAX: usize = 120;

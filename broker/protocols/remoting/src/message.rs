@@ -34,9 +34,9 @@ use crate::{
 };
 
 /// Magic of a record whose topic length is one byte.
-pub const MESSAGE_MAGIC_V1: u32 = 0xDAA3_20A7;
+pub(crate) const MESSAGE_MAGIC_V1: u32 = 0xDAA3_20A7;
 /// Magic of a record whose topic length is two bytes: topics of more than 127 bytes.
-pub const MESSAGE_MAGIC_V2: u32 = 0xDAA3_20AB;
+pub(crate) const MESSAGE_MAGIC_V2: u32 = 0xDAA3_20AB;
 
 const QUEUE_OFFSET_AT: usize = 20;
 const PHYSICAL_OFFSET_AT: usize = 28;

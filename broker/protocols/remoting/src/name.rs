@@ -27,11 +27,11 @@ pub const TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 /// Prefix of further system topics.
 pub const SYSTEM_TOPIC_PREFIX: &str = "rmq_sys_";
 /// Prefix of retry topics.
-pub const RETRY_PREFIX: &str = "%RETRY%";
+pub(crate) const RETRY_PREFIX: &str = "%RETRY%";
 /// Prefix of dead-letter topics.
 pub const DLQ_PREFIX: &str = "%DLQ%";
 /// Prefix of the broker's own consumer groups.
-pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
+pub(crate) const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
 
 const SYSTEM_TOPICS: [&str; 10] = [
     AUTO_CREATE_TOPIC,

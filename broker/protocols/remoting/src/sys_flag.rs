@@ -13,7 +13,7 @@ pub const TRANSACTION_MASK: i32 = 0xC;
 /// The born host is an IPv6 address of 16 bytes.
 pub const BORN_HOST_V6: i32 = 0x10;
 /// The store host is an IPv6 address of 16 bytes.
-pub const STORE_HOST_V6: i32 = 0x20;
+pub(crate) const STORE_HOST_V6: i32 = 0x20;
 /// The record is an inner batch.
 pub const INNER_BATCH: i32 = 0x80;
 /// The three bits that name the compression.

@@ -152,8 +152,8 @@ fn bodies_of_tools_go_both_ways() {
     let lock = r#"{"lockOKMQSet":[{"brokerName":"b0","queueId":0,"topic":"T"}]}"#;
     goes_both_ways::<body::LockBatchResponse>(lock);
     let topic = r#"{"attributes":{},"order":false,"perm":6,"readQueueNums":4,"topicFilterType":"SINGLE_TAG","topicName":"T","topicSysFlag":0,"writeQueueNums":4}"#;
-    let mapping = goes_both_ways::<body::TopicConfigAndQueueMapping>(topic);
-    assert_eq!(mapping.config, body::TopicConfig::new("T", 4, 6));
+    let config = goes_both_ways::<body::TopicConfig>(topic);
+    assert_eq!(config, body::TopicConfig::new("T", 4, 6));
     let group = r#"{"customizedRetryPolicy":{"next":[1000,5000]},"type":"CUSTOMIZED"}"#;
     goes_both_ways::<body::GroupRetryPolicy>(group);
 }

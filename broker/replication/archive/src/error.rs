@@ -105,7 +105,7 @@ impl ArchiveError {
 
     /// Whether the same call may succeed later.
     #[must_use]
-    pub fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         matches!(self, Self::Bucket { .. })
     }
 }

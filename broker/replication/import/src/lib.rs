@@ -41,5 +41,4 @@ pub use self::{
     remote::{Broker, Link},
     session::{Import, LeaderState, Options, Step},
     target::Target,
-    writer::LEVEL,
 };

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The feature level that users need. The new group raises it by itself.
-pub const LEVEL: u8 = raftmq_state::UserTable::LEVEL;
+pub(crate) const LEVEL: u8 = raftmq_state::UserTable::LEVEL;
 /// Size after which an entry is complete. Unit: bytes.
 pub(crate) const ENTRY_BYTES: usize = 256 << 10;
 /// Entries wait in memory until they are flushed. Unit: bytes.

@@ -28,7 +28,8 @@ use raftmq_store::{
     index::{FrozenIndex, QueueIndex},
 };
 
-pub use self::{choose::reset_index, writer::CheckpointWriter};
+pub(crate) use self::choose::reset_index;
+pub use self::writer::CheckpointWriter;
 
 /// Section tags of a checkpoint file. Stable: they are on disk.
 mod section {
@@ -232,7 +233,7 @@ fn undecoded(error: DecodeError) -> StoreError {
 ///
 /// # Errors
 /// When the section is missing or damaged.
-pub fn membership_of(checkpoint: &Checkpoint) -> Result<MembershipRecord, StoreError> {
+pub(crate) fn membership_of(checkpoint: &Checkpoint) -> Result<MembershipRecord, StoreError> {
     let section = checkpoint.sections.get(&section::MEMBERSHIP);
     section
         .and_then(decode_membership_section)

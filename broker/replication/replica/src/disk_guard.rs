@@ -42,7 +42,7 @@ pub struct RoomLimits {
     /// Room that a follower must keep when it takes an entry.
     pub follower_room: u64,
     /// Room that a node needs to stand for election.
-    pub election_room: u64,
+    pub(crate) election_room: u64,
 }
 
 impl RoomLimits {

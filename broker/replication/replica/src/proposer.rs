@@ -300,21 +300,8 @@ impl Proposer {
         applied.map(|applied| applied.reply)
     }
 
-    /// Like [`propose`](Self::propose), for a command that answers several `requests` of clients. Entries wait for
+    /// Like [`propose`](Self::propose), for a command that answers several `requests` of this client. Entries wait for
     /// those as if each had its own.
-    ///
-    /// # Errors
-    /// See [`SubmitError`].
-    pub async fn propose_shared(
-        &self,
-        command: EncodedCommand,
-        requests: usize,
-    ) -> Result<Reply, SubmitError> {
-        self.propose_from(Source::Urgent(None), command, requests)
-            .await
-    }
-
-    /// Like [`propose_shared`](Self::propose_shared), for requests of this client.
     ///
     /// # Errors
     /// See [`SubmitError`].

@@ -20,7 +20,7 @@ pub(crate) struct Carried<'a> {
     pub asker: Asker<'a>,
     /// Whether the request moves the group's offset, if the asker is not known as a member. After a reconnect, pulls
     /// come before the heartbeat.
-    pub shares_offsets: bool,
+    pub(crate) shares_offsets: bool,
     /// [`Sessions::filter_changes`] when the request came.
     pub began: u64,
     /// What the broker that the consumer is connected to knows; see [`Subscriptions`].

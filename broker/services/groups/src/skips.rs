@@ -46,7 +46,7 @@ pub struct Skip {
 
 impl Skip {
     /// Whether a member with this subscription may want one of the messages.
-    pub fn concerns(&self, subscription: &Subscription) -> bool {
+    pub(crate) fn concerns(&self, subscription: &Subscription) -> bool {
         let is_same =
             self.expression_type == subscription.key().0 && self.expression == subscription.label();
         !is_same && !self.filter().covers(subscription)

@@ -259,21 +259,6 @@ impl MonitoringService {
         (0..).zip(&progress.queues).map(of_queue).collect()
     }
 
-    /// Returns the name of each group with its progress.
-    pub async fn all_progress(
-        self: &Arc<Self>,
-        request: Authorized<'_, GetAllProgress>,
-    ) -> Result<Vec<(String, Vec<TopicProgress>)>, Error> {
-        let read = self.read_all_progress(request, |all| {
-            let rows = all.groups().map(|group| {
-                let progress = all.of_group(&group).collect::<Result<_, _>>()?;
-                Ok((group, progress))
-            });
-            rows.collect()
-        });
-        read.await?
-    }
-
     /// Calls `consume` on a thread that may block.
     pub async fn read_all_progress<T: Send + 'static>(
         self: &Arc<Self>,

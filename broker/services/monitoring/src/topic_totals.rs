@@ -68,14 +68,16 @@ impl MonitoringService {
     }
 
     fn totals_of(&self, topic: &str) -> Option<TopicTotals> {
-        let mut row = TopicTotals::default();
-        row.rate = self.stats.topic_put_tps(topic, self.node.uptime_ms());
+        let rate = self.stats.topic_put_tps(topic, self.node.uptime_ms());
         let state = self.node.machine.state();
         let found = state.topic(topic)?;
-        row.config = found.config.clone();
-        row.stored = found.queues.iter().map(|queue| queue.next_offset).sum();
-        row.groups = state.offsets.groups_of_topic(topic).count();
-        Some(row)
+        Some(TopicTotals {
+            rate,
+            config: found.config.clone(),
+            stored: found.queues.iter().map(|queue| queue.next_offset).sum(),
+            groups: state.offsets.groups_of_topic(topic).count(),
+            ..TopicTotals::default()
+        })
     }
 
     fn add_details(

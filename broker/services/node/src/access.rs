@@ -107,7 +107,7 @@ pub struct Denial<'a> {
     /// Empty for a check in the course of an operation.
     pub operation: &'a str,
     /// False if the call is served all the same.
-    pub is_enforced: bool,
+    pub(crate) is_enforced: bool,
 }
 
 /// Decides what callers may do. It is asked on the path of every send, so it must not wait.

@@ -55,7 +55,7 @@ pub struct Listener<'a> {
 /// The pops that are to hear of a message, once its command is queued.
 #[derive(Debug, Default)]
 #[must_use = "the entry waits for the pops until this is sent or dropped"]
-pub struct Announcement(Vec<(oneshot::Sender<Arrival>, Arrival)>);
+pub(crate) struct Announcement(Vec<(oneshot::Sender<Arrival>, Arrival)>);
 
 impl Arrivals {
     fn topics(&self) -> MutexGuard<'_, HashMap<String, Readers>> {
@@ -120,7 +120,7 @@ impl Arrivals {
 
 impl Announcement {
     /// Wakes the pops.
-    pub fn send(self) {
+    pub(crate) fn send(self) {
         for (pop, arrival) in self.0 {
             // If the pop has ended meanwhile, its place is given up.
             let _ = pop.send(arrival);

@@ -70,7 +70,7 @@ impl InvariantId {
     ];
 
     /// The invariant in one line.
-    pub const fn statement(self) -> &'static str {
+    pub(crate) const fn statement(self) -> &'static str {
         match self {
             Self::Q1 => "queue offsets of a queue are dense from 0 in the order of the log",
             Self::Q2 => "a topic has at least max(readQueueNums, writeQueueNums) queues",

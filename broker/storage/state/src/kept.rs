@@ -22,7 +22,7 @@ use crate::output::{Appended, Output, Reject};
 /// The number of the queue that has the units of all packs, in the order of the log. No topic gets it (invariant Q3).
 pub const PACKED_QUEUE: u32 = u32::MAX;
 /// Units of a message there: one with its tags code, and one with its address.
-pub const UNITS_PER_MESSAGE: u64 = 2;
+pub(crate) const UNITS_PER_MESSAGE: u64 = 2;
 const ROW_BYTES: usize = 64;
 
 /// The row of a pack.

@@ -80,7 +80,7 @@ impl KeyValues {
     /// Namespace of the filters of consumer groups. Their number grows with the groups.
     pub const SUBSCRIPTIONS: &str = "subscription";
     /// Feature level from which that namespace has limits of its own, and does not count for [`KEY_VALUES_MAX`].
-    pub const SUBSCRIPTION_LIMITS_LEVEL: u8 = 7;
+    pub(crate) const SUBSCRIPTION_LIMITS_LEVEL: u8 = 7;
 
     /// Creates the table from a checkpoint.
     pub(crate) fn restored(namespaces: BTreeMap<String, BTreeMap<String, String>>) -> Self {

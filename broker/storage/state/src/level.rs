@@ -54,44 +54,28 @@ pub const LEVEL_OF_PEERS: u8 = 21;
 pub const LEVEL_MAX: u8 = 21;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
-pub const LEVEL_GRPC: u8 = 6;
-
-/// Level from which members compare their clocks, and subscriptions have limits of their own.
-pub const LEVEL_CLOCKS: u8 = 7;
+pub(crate) const LEVEL_GRPC: u8 = 6;
 
 /// Level from which sends are deduplicated, and members answer for the checks of transactions.
-pub const LEVEL_DEDUP: u8 = 8;
+pub(crate) const LEVEL_DEDUP: u8 = 8;
 
-/// Level from which the state records where each group began in a topic, and members compare their logs. Releases that
-/// support it send checksums to each other at any level.
-pub const LEVEL_DELIVERY: u8 = 9;
-
-/// Level from which a leader records which groups began at the end of a topic, and which broker names it has met.
-pub const LEVEL_LATE_STARTS: u8 = 10;
+/// Level from which the state records where each group began in a topic, and members compare their logs.
+pub(crate) const LEVEL_DELIVERY: u8 = 9;
 
 /// Level from which the broker names of a cluster can share a catalog.
-pub const LEVEL_CATALOG: u8 = 11;
+pub(crate) const LEVEL_CATALOG: u8 = 11;
 
 /// Level from which topics have a retention of their own, and messages can outlive their segments.
 pub const LEVEL_RETENTION: u8 = 12;
 
 /// Level from which traces name consumers, and the state remembers which dead letters were redriven.
-pub const LEVEL_TRACE: u8 = 13;
+pub(crate) const LEVEL_TRACE: u8 = 13;
 
 /// Level from which the pending moves of groups are in the log, and a group can leave a topic.
-pub const LEVEL_MOVES: u8 = 15;
-
-/// Level from which a topic can say how long a resize waits for producers to fetch the new route.
-pub const LEVEL_ROUTE_WAIT: u8 = 16;
-
-/// Level from which the messages that groups have lost are counted in the log.
-pub const LEVEL_LOSSES: u8 = 16;
-
-/// Level whose releases tell their leader whether a pull waits for the next commit. They do so at any level of the group.
-pub const LEVEL_LAZY_COMMITS: u8 = 17;
+pub(crate) const LEVEL_MOVES: u8 = 15;
 
 /// Level from which a repeated batch in order costs only its first message an attempt, and a skip discards popped messages.
-pub const LEVEL_RECEIPTS: u8 = 18;
+pub(crate) const LEVEL_RECEIPTS: u8 = 18;
 
 /// Level from which the messages that members with different filters have skipped are counted in the log.
 pub const LEVEL_SKIPS: u8 = 19;

@@ -23,7 +23,7 @@ mod command_body;
 mod consumer_offset;
 pub mod consumption;
 mod group;
-pub mod invariant;
+mod invariant;
 pub mod kept;
 mod key_value;
 pub mod lane;
@@ -57,37 +57,38 @@ use std::sync::Arc;
 
 use raftmq_remoting::body::SubscriptionGroupConfig;
 
-pub use crate::attributes::changed_attributes;
-pub use crate::claim::{AdoptedStart, ClaimChange, Claims, Start};
-pub use crate::codec::DecodeError;
-pub use crate::command::{Command, CommitMode, EncodedCommand, OffsetCommit};
-pub use crate::consumer_offset::ConsumerOffsets;
-pub use crate::group::GroupTable;
-pub use crate::invariant::{InvariantId, Violation};
-pub use crate::key_value::{Drain, KeyValues};
-pub use crate::moves::{Move, MoveChange, MoveKind, Moves};
-pub use crate::output::{Appended, ApplyError, EntryPosition, Output, Reject, Reply};
-pub use crate::payload::{
-    PAYLOAD_HEADER_BYTES, PAYLOAD_VERSION, PayloadBuilder, changes_metadata, decode_payload,
-    store_timestamp_of, visit_records, visit_tokens,
+pub use crate::{
+    attributes::changed_attributes,
+    claim::{AdoptedStart, ClaimChange, Claims, Start},
+    codec::DecodeError,
+    command::{Command, CommitMode, EncodedCommand, OffsetCommit},
+    consumer_offset::ConsumerOffsets,
+    group::GroupTable,
+    invariant::{InvariantId, Violation},
+    key_value::{Drain, KeyValues},
+    moves::{Move, MoveChange, MoveKind, Moves},
+    output::{Appended, ApplyError, EntryPosition, Output, Reject, Reply},
+    payload::{
+        PAYLOAD_HEADER_BYTES, PayloadBuilder, changes_metadata, decode_payload, store_timestamp_of,
+        visit_records, visit_tokens,
+    },
+    pop::{DuePop, PopQueue, Pops},
+    pop_command::{Places, Pop, PopAck, PopChange, PopPart, PopRetry, PopTake, RetriedMessage},
+    pop_order::{OrderedBatches, OrderedMessage},
+    queue_lock::{QueueLock, QueueLocks},
+    redrive::Redrive,
+    schedule::ScheduleProgress,
+    skip::Unfinished,
+    timer::{TimerPlace, Timers},
+    topic::{DataVersion, QueueState, Topic, TopicTable},
+    transaction::{HalfMessage, HalfMessages},
+    user::{SetUser, UserRecord, UserTable},
+    waiting::Waiting,
 };
-pub use crate::pop::{DuePop, PopQueue, Pops};
-pub use crate::pop_command::{
-    Places, Pop, PopAck, PopChange, PopPart, PopRetry, PopTake, RetriedMessage,
+use crate::{
+    key_value::{FORMATION_KEY, GROUP_NAMESPACE},
+    level::Level,
 };
-pub use crate::pop_order::{OrderedBatches, OrderedMessage};
-pub use crate::queue_lock::{QueueLock, QueueLocks};
-pub use crate::redrive::Redrive;
-pub use crate::schedule::ScheduleProgress;
-pub use crate::skip::Unfinished;
-pub use crate::timer::{TimerPlace, Timers};
-pub use crate::topic::{DataVersion, QueueState, Topic, TopicTable};
-pub use crate::transaction::{HalfMessage, HalfMessages};
-pub use crate::user::{SetUser, UserRecord, UserTable};
-pub use crate::waiting::Waiting;
-
-use crate::key_value::{FORMATION_KEY, GROUP_NAMESPACE};
-use crate::level::Level;
 
 /// The replicated state of a broker at one index of the log.
 ///

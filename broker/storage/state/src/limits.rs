@@ -23,7 +23,7 @@ pub const NAME_BYTES_MAX: usize = 255;
 
 /// Largest body of one topic, group or key-value command. Unit: bytes. Attributes and dynamic configuration take a few
 /// KiB, and each checkpoint contains all of them.
-pub const METADATA_COMMAND_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const METADATA_COMMAND_BYTES_MAX: usize = 256 * 1024;
 
 /// Largest size of all attributes of one topic or group, names and values together. Unit: bytes. As much as one command
 /// can carry.
@@ -31,13 +31,13 @@ pub const ATTRIBUTES_BYTES_MAX: usize = METADATA_COMMAND_BYTES_MAX;
 
 /// Most consumer offsets. Unit: (group, topic, queue_id) triples. Forty groups on each of the
 /// 100,000 queues; about 50 bytes each in memory and in a checkpoint.
-pub const CONSUMER_OFFSETS_MAX: usize = 1 << 22;
+pub(crate) const CONSUMER_OFFSETS_MAX: usize = 1 << 22;
 
 /// Most packs. Unit: packs. Full ones hold a terabyte together; 64 bytes each in memory and in a checkpoint.
-pub const PACKS_MAX: usize = 1 << 20;
+pub(crate) const PACKS_MAX: usize = 1 << 20;
 
 /// Most orderly queue locks. Unit: (group, topic, queue_id) triples.
-pub const QUEUE_LOCKS_MAX: usize = 1 << 20;
+pub(crate) const QUEUE_LOCKS_MAX: usize = 1 << 20;
 
 /// Longest client id, and attempt id of a pop. Unit: bytes of UTF-8. Clients build them from address, process id and a
 /// suffix.
@@ -51,51 +51,51 @@ pub const KEY_VALUES_MAX: usize = 1 << 14;
 pub const SUBSCRIPTIONS_MAX: usize = 1 << 18;
 
 /// Largest size of their keys and values together, which each checkpoint contains. Unit: bytes.
-pub const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
+pub(crate) const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 
 /// Most starts that are adopted from other broker names. Unit: (group, topic) pairs. Each is kept only until its group
 /// has an offset in every queue.
-pub const ADOPTED_STARTS_MAX: usize = 1 << 18;
+pub(crate) const ADOPTED_STARTS_MAX: usize = 1 << 18;
 
 /// Most pending moves; beyond this, the oldest are dropped. Unit: (group, topic, queue_id) triples. 29 bytes each in a
 /// checkpoint.
 pub const MOVES_MAX: usize = 1 << 18;
 
 /// Largest size of the catalog, which each checkpoint contains. Unit: bytes. Enough for the most topics, groups and users.
-pub const CATALOG_BYTES_MAX: usize = 192 << 20;
+pub(crate) const CATALOG_BYTES_MAX: usize = 192 << 20;
 
 /// Most tombstones of one kind in the catalog; beyond this, the oldest is dropped. Unit: records.
-pub const TOMBSTONES_MAX: usize = 1 << 14;
+pub(crate) const TOMBSTONES_MAX: usize = 1 << 14;
 
 /// Most users. Unit: users.
 pub const USERS_MAX: usize = 10_000;
 
 /// Largest size of all users with their policies, which each checkpoint contains. Unit: bytes.
-pub const USER_BYTES_MAX: usize = 32 << 20;
+pub(crate) const USER_BYTES_MAX: usize = 32 << 20;
 
 /// Most schedule levels with recorded progress. Unit: levels. RocketMQ has 18 and lets
 /// `messageDelayLevel` name more.
-pub const SCHEDULE_LEVELS_MAX: usize = 1024;
+pub(crate) const SCHEDULE_LEVELS_MAX: usize = 1024;
 
 /// Time after its last renewal at which an orderly queue lock may be taken by another client. Unit: ms. Source:
 /// RocketMQ `RebalanceLockManager`, 60 s; clients renew every 20 s.
-pub const QUEUE_LOCK_EXPIRY_MS: u64 = 60_000;
+pub(crate) const QUEUE_LOCK_EXPIRY_MS: u64 = 60_000;
 
 /// Most pending half messages. Unit: messages. About 60 bytes each in memory, 32 in a checkpoint. RocketMQ gives one up
 /// after 15 checks, by default 8 minutes, so this allows 2,000 abandoned transactions per second.
-pub const HALF_MESSAGES_MAX: usize = 1 << 20;
+pub(crate) const HALF_MESSAGES_MAX: usize = 1 << 20;
 
 /// Most half messages that were given up but can still be ended by their producers. Unit: messages. 16 bytes each in a
 /// checkpoint. Beyond this, the oldest is dropped. Enough for a day with 1.5 abandoned transactions per second.
-pub const GIVEN_UP_MAX: usize = 1 << 17;
+pub(crate) const GIVEN_UP_MAX: usize = 1 << 17;
 
 /// Most recalled timer messages that are not due yet. Unit: messages. About 120 bytes each in memory, 60 in a
 /// checkpoint.
-pub const RECALLED_TIMERS_MAX: usize = 1 << 17;
+pub(crate) const RECALLED_TIMERS_MAX: usize = 1 << 17;
 
 /// Most recent timer messages that are kept to check deliveries against. A delivery is composed within milliseconds, so
 /// only few are needed; beyond this, old ones are joined.
-pub const RECENT_TIMERS_MAX: usize = 256;
+pub(crate) const RECENT_TIMERS_MAX: usize = 256;
 
 /// Most popped messages that are neither acknowledged nor due, over all groups. Unit: messages. A message that was
 /// popped alone takes about 100 bytes in memory and 32 in a checkpoint; 32 messages popped together take the same.
@@ -112,19 +112,19 @@ pub const LITE_TOPICS_MAX: usize = 1 << 18;
 pub const LITE_NAME_BYTES_MAX: usize = 64;
 
 /// Most subscriptions to lite topics. Unit: (client, lite topic) pairs. Ten times RocketMQ's default.
-pub const LITE_SUBSCRIPTIONS_MAX: usize = 1 << 20;
+pub(crate) const LITE_SUBSCRIPTIONS_MAX: usize = 1 << 20;
 
 /// Most groups that get all lite topics of one parent. Unit: groups. Every message is noted for each of them.
 pub const WILDCARD_GROUPS_MAX: usize = 64;
 
 /// Queue numbers from here on are left to ordinary topics, so that short-lived lite topics cannot use them all up.
-pub const LITE_QUEUE_NUMBER_MAX: u32 = u32::MAX - (1 << 26);
+pub(crate) const LITE_QUEUE_NUMBER_MAX: u32 = u32::MAX - (1 << 26);
 
 /// Longest unique key of a recalled message. Unit: bytes. Keys made by clients have 32 or 56.
-pub const UNIQUE_KEY_BYTES_MAX: usize = 1024;
+pub(crate) const UNIQUE_KEY_BYTES_MAX: usize = 1024;
 
 /// Largest queue offset. Unit: messages. Source: offsets travel as Java's signed 64-bit long.
-pub const QUEUE_OFFSET_MAX: u64 = i64::MAX as u64;
+pub(crate) const QUEUE_OFFSET_MAX: u64 = i64::MAX as u64;
 
 const _: () = assert!(QUEUES_PER_TOPIC_MAX as usize <= QUEUES_MAX);
 const _: () = assert!(NAME_BYTES_MAX * 2 < METADATA_COMMAND_BYTES_MAX);

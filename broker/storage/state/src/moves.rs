@@ -221,13 +221,13 @@ impl Moves {
 }
 
 impl State {
-    /// Returns the moves that deleting a topic leaves for its groups, which includes those in `pending`. Their consumers
+    /// Returns the moves that deleting a topic leaves for its groups, which includes those with a pending move. Their consumers
     /// still have offsets of this topic, which would be valid in the next one as soon as that has enough messages.
-    pub fn moves_of_deletion(&self, topic: &str, pending: &Moves) -> Vec<MoveChange> {
+    fn moves_of_deletion(&self, topic: &str) -> Vec<MoveChange> {
         let queues = self.topics.queue_count_of(topic);
         let mut groups = Vec::from_iter(self.offsets.groups_of_topic(topic));
         groups.extend(self.claims.adopted_groups_of(topic));
-        groups.extend(pending.pending.groups_of_topic(topic));
+        groups.extend(self.moves.pending.groups_of_topic(topic));
         groups.sort_unstable();
         groups.dedup();
         let put = |group: &str| MoveChange::Put {
@@ -243,7 +243,7 @@ impl State {
     /// Call it before the topic is deleted.
     pub(crate) fn move_groups_of_deleted(&mut self, topic: &str, now_ms: u64) {
         if self.level() >= LEVEL_MOVES {
-            for change in self.moves_of_deletion(topic, &self.moves) {
+            for change in self.moves_of_deletion(topic) {
                 self.moves.apply(&change, now_ms);
             }
         }

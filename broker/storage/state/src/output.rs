@@ -120,7 +120,7 @@ pub struct Output {
     /// Whether the earliest deadline of a popped message has changed.
     pub pops_changed: bool,
     /// Number of scheduled messages dropped at delivery because their topic or queue no longer exists.
-    pub undeliverable: u32,
+    pub(crate) undeliverable: u32,
     /// Changes of floors and packs.
     pub kept: crate::kept::KeptOutput,
 }

@@ -16,7 +16,7 @@ use crate::command_body::{
 };
 
 /// Version of the payload format.
-pub const PAYLOAD_VERSION: u8 = 1;
+pub(crate) const PAYLOAD_VERSION: u8 = 1;
 
 /// Size of the header. Unit: bytes.
 pub const PAYLOAD_HEADER_BYTES: usize = 16;

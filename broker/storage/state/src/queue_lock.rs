@@ -13,7 +13,7 @@ pub struct QueueLock {
     /// Client that holds the lock, `ip@pid` as in the heartbeat.
     pub client_id: String,
     /// When the client last took or renewed the lock, by the leader's clock. Unit: ms since 1970.
-    pub locked_at_ms: u64,
+    pub(crate) locked_at_ms: u64,
 }
 
 impl QueueLock {

@@ -18,7 +18,7 @@ pub const UNREAD: &str = "retention.unread";
 /// The age that no message reaches. Unit: ms.
 pub const FOREVER: u64 = u64::MAX;
 /// How long dead letters stay at least, unless their topic has a time of its own. Unit: ms.
-pub const DEAD_LETTERS_MS: u64 = 14 * 24 * HOUR_MS;
+pub(crate) const DEAD_LETTERS_MS: u64 = 14 * 24 * HOUR_MS;
 const HOUR_MS: u64 = 3_600_000;
 /// A smaller limit is more likely a number without its unit. Unit: bytes.
 const BYTES_MIN: u64 = 1 << 10;

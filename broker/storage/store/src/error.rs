@@ -109,7 +109,7 @@ impl StoreError {
     }
 
     /// Whether the file system, or a quota on it, had no space left for the operation.
-    pub fn is_out_of_space(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         matches!(self, Self::Io { source, .. } if matches!(
             source.kind(),
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded

@@ -139,15 +139,19 @@ async fn resize(
     let Some(status) = answer.and_then(|mut answer| answer.resizes.pop()) else {
         return Ok(None);
     };
-    let mut patch = TopicPatch::default();
-    patch.names = Some(
-        status
-            .wanted
-            .into_keys()
-            .chain([broker.to_owned()])
-            .collect(),
-    );
-    (patch.topic, patch.presence, patch.in_order) = (status.topic, Presence::Existing, true);
+    let patch = TopicPatch {
+        names: Some(
+            status
+                .wanted
+                .into_keys()
+                .chain([broker.to_owned()])
+                .collect(),
+        ),
+        topic: status.topic,
+        presence: Presence::Existing,
+        in_order: true,
+        ..TopicPatch::default()
+    };
     Ok(Some(CatalogRequest::PutTopic(patch)))
 }
 

@@ -52,7 +52,7 @@ pub(super) struct LaneRow {
     /// Its messages that no consumer has come to.
     pub messages: u64,
     /// Whether `messages` is only an upper bound.
-    pub estimated: bool,
+    pub(crate) estimated: bool,
     pub retries: u64,
     /// Popped messages, and retries that wait for their delay.
     pub pending: u64,

@@ -128,8 +128,10 @@ async fn redrive(
             "it was sent, but does not count as redriven, so a later redrive may send it once more: {why}"
         ))
     };
-    let mut selection = RedriveSelection::default();
-    selection.chosen = Some(vec![message.physical_offset]);
+    let selection = RedriveSelection {
+        chosen: Some(vec![message.physical_offset]),
+        ..RedriveSelection::default()
+    };
     let answered = context
         .cluster
         .ask_leader(broker, &request::redrive(group, &selection))

@@ -104,9 +104,10 @@ mod tests {
                 if id == 1 { "LEADER" } else { "FOLLOWER" },
                 id == 1
             );
-            let mut contact = Contact::default();
-            contact.vitals = Some(serde_json::from_str(&text).unwrap());
-            contact
+            Contact {
+                vitals: Some(serde_json::from_str(&text).unwrap()),
+                ..Contact::default()
+            }
         };
         let contacts = vec![
             told(1, r#"{"putPerSecond":10,"getPerSecond":3,"logEnd":1000}"#),

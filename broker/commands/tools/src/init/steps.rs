@@ -15,10 +15,10 @@ pub(super) struct Joining<'a> {
     pub new: &'a [Machine],
     pub lost: Option<&'a Machine>,
     /// Whether a name server gets an address that the running brokers do not know.
-    pub moves_name_server: bool,
+    pub(crate) moves_name_server: bool,
     /// Whether the lost machine ran a name server, and the new one runs none.
-    pub drops_name_server: bool,
-    pub inherited: Option<Inherited>,
+    pub(crate) drops_name_server: bool,
+    pub(crate) inherited: Option<Inherited>,
 }
 
 impl Joining<'_> {

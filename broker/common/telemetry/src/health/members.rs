@@ -18,9 +18,9 @@ const IF_LOST: &str = "see \"A broker or the quorum is lost\" in the manual";
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Witnesses {
     /// Whether the name servers have told what they list.
-    pub has_listing: bool,
+    pub(crate) has_listing: bool,
     /// Whether the asker shares its machine, and so its network, with a broker of this name.
-    pub is_console: bool,
+    pub(crate) is_console: bool,
     /// Whether the asker is a broker that reaches nobody else.
     pub is_alone: bool,
 }

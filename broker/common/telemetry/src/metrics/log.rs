@@ -40,13 +40,13 @@ pub struct LogReading {
 #[derive(Debug)]
 pub struct LogMetrics {
     /// Number of commands in each proposal.
-    pub proposal_commands: Histogram,
+    pub(crate) proposal_commands: Histogram,
     /// Payload of each proposal. Unit: bytes.
-    pub proposal_bytes: Histogram,
+    pub(crate) proposal_bytes: Histogram,
     /// Duration of each write and sync by the flush thread.
-    pub flush_seconds: Histogram,
+    pub(crate) flush_seconds: Histogram,
     /// Bytes that each flush wrote.
-    pub flush_bytes: Histogram,
+    pub(crate) flush_bytes: Histogram,
     /// Segments removed by retention.
     pub segments_removed_total: IntCounter,
     /// Messages that were deleted before their consumer group or their transaction came to them.

@@ -106,11 +106,6 @@ const LAGS: [Family; 2] = [
     },
 ];
 
-const ROCKETMQ_LAG: Family = Family {
-    name: "rocketmq_consumer_lag_messages",
-    ..LAGS[0]
-};
-
 const GROUPS: [Family; 3] = [
     Family {
         name: "raftmq_group_retries_total",
@@ -162,24 +157,6 @@ impl NameMetrics {
         if let Some(groups) = &reading.groups {
             let group = &["group"][..];
             tables.groups.write(&mut text, &GROUPS, group, groups, most);
-        }
-        text
-    }
-
-    /// Returns the lag under the name and the labels that RocketMQ 5 gives it, for the groups that have series of their
-    /// own after [`Self::text`].
-    pub fn rocketmq_text(&self, reading: &NameReading) -> String {
-        let tables = self.0.lock();
-        let mut text = String::new();
-        let Some(lags) = &reading.lags else {
-            return text;
-        };
-        ROCKETMQ_LAG.begin(&mut text);
-        for (labels, [messages, _]) in lags.0.iter().filter(|row| tables.lags.own.contains(&row.0))
-        {
-            let is_retry = labels.contains(r#",topic="%RETRY%"#);
-            let labels = format!(r#"consumer_{labels},is_retry="{is_retry}",is_system="false""#);
-            ROCKETMQ_LAG.sample(&mut text, &labels, *messages);
         }
         text
     }

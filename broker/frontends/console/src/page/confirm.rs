@@ -11,7 +11,7 @@ use super::{Frame, Problem, render};
 pub(super) struct Confirmation {
     pub frame: Frame,
     pub question: String,
-    pub effects: Vec<String>,
+    pub(crate) effects: Vec<String>,
     /// Consequences that are easily overlooked.
     pub warnings: Vec<String>,
     /// Why it cannot be done now.
@@ -19,9 +19,9 @@ pub(super) struct Confirmation {
     /// Command line that does the same.
     pub command: String,
     /// Label of the button.
-    pub button: String,
+    pub(crate) button: String,
     /// Whether the change deletes something.
-    pub is_danger: bool,
+    pub(crate) is_danger: bool,
     /// Target of the form.
     pub action: &'static str,
     /// Hidden fields of the form.

@@ -25,7 +25,7 @@ const DOWNLOAD_BYTES: usize = 1 << 20;
 pub(super) struct Content {
     pub before: Vec<u8>,
     pub body: Pieces,
-    pub encoding: Encoding,
+    pub(crate) encoding: Encoding,
     pub after: Vec<u8>,
 }
 

@@ -56,7 +56,7 @@ pub(super) struct Listing {
     /// The value of `before` for the next page.
     pub older: Option<String>,
     pub notes: Vec<String>,
-    pub has_several_names: bool,
+    pub(crate) has_several_names: bool,
     /// Whether it is certain that no broker name has the topic.
     pub is_missing: bool,
 }

@@ -34,7 +34,7 @@ pub(super) struct Names {
     /// The addresses of their members, the leader's first. A name that is down has none.
     pub others: BTreeMap<String, Vec<String>>,
     /// Those that share a catalog with this one.
-    pub in_catalog: Vec<String>,
+    pub(crate) in_catalog: Vec<String>,
     /// Why the list may be incomplete.
     pub notes: Vec<String>,
 }
@@ -46,7 +46,7 @@ pub(super) struct Gathered<T> {
     /// What is missing, and why.
     pub notes: Vec<String>,
     /// Whether the cluster has other names than the own one.
-    pub has_several: bool,
+    pub(crate) has_several: bool,
 }
 
 impl Names {

@@ -85,8 +85,10 @@ pub(super) async fn send_chosen(
     offsets: BTreeSet<u64>,
     sent: &mut u64,
 ) -> Result<(), Problem> {
-    let mut selection = RedriveSelection::default();
-    selection.chosen = Some(Vec::from_iter(offsets));
+    let selection = RedriveSelection {
+        chosen: Some(Vec::from_iter(offsets)),
+        ..RedriveSelection::default()
+    };
     // Each request sends one at least, unless another redrive was faster.
     for _ in 0..2 * CHOSEN_MAX {
         let answer =
@@ -133,8 +135,10 @@ pub(super) async fn all(
     let mut before = Offsets::parse(&form.before, &names.own)?;
     let (left, notes) = loop {
         let request_for = |name: &str| {
-            let mut selection = RedriveSelection::default();
-            selection.before = before.0.get(name).copied();
+            let selection = RedriveSelection {
+                before: before.0.get(name).copied(),
+                ..RedriveSelection::default()
+            };
             Some(request::redrive(&form.group, &selection))
         };
         let gathered = names

@@ -163,8 +163,10 @@ async fn present(
     if let Some(config) = topics::config(console.access(), topic)
         .filter(|_| by_name.iter().all(|(name, _)| *name != names.own))
     {
-        let mut totals = TopicTotals::default();
-        totals.config = config;
+        let totals = TopicTotals {
+            config,
+            ..TopicTotals::default()
+        };
         by_name.insert(0, (names.own.clone(), totals));
     }
     Ok((by_name, gathered.notes))

@@ -133,8 +133,10 @@ async fn gather(
 ) -> Result<Traces, Problem> {
     let request_for = |name: &str| is_selected(name).then(|| request::trace(topic, id, group));
     let gathered = names.gather(console, request_for, json::<Traces>).await?;
-    let mut all = Traces::default();
-    all.notes = gathered.notes;
+    let mut all = Traces {
+        notes: gathered.notes,
+        ..Traces::default()
+    };
     for (_, traces) in gathered.answers {
         all.messages.extend(traces.messages);
         all.notes.extend(traces.notes);

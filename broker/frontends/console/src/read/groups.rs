@@ -27,9 +27,9 @@ pub(crate) struct Progress {
     /// Messages before that offset that were popped and are not acknowledged.
     pub popped: u64,
     /// Store time of the oldest message that the group has not finished.
-    pub waiting_since: Option<Time>,
+    pub(crate) waiting_since: Option<Time>,
     /// Its physical offset.
-    pub waiting_at: Option<u64>,
+    pub(crate) waiting_at: Option<u64>,
 }
 
 impl Progress {

@@ -41,7 +41,7 @@ impl Form {
 pub(crate) struct Body {
     pub form: Form,
     /// Forms available for this body.
-    pub forms: Vec<Form>,
+    pub(crate) forms: Vec<Form>,
     pub text: String,
     /// How the body was changed, or what was left out.
     pub note: String,

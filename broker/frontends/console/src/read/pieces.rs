@@ -24,7 +24,7 @@ pub(crate) struct Pieces {
     /// The beginning of a character that the last piece has cut.
     carried: Vec<u8>,
     /// Memory that this holds beside the message. Unit: bytes.
-    pub held_bytes: usize,
+    pub(crate) held_bytes: usize,
 }
 
 impl Pieces {

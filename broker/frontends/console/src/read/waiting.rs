@@ -23,7 +23,7 @@ pub(crate) struct Level {
     pub delay: Span,
     pub waiting: u64,
     /// When the first of them is due.
-    pub next_due: Option<Time>,
+    pub(crate) next_due: Option<Time>,
 }
 
 /// Returns the delay levels with waiting messages.
@@ -65,7 +65,7 @@ pub(crate) struct Timer {
     pub topic: String,
     pub keys: String,
     /// Whether its producer has recalled it.
-    pub is_recalled: bool,
+    pub(crate) is_recalled: bool,
 }
 
 /// Returns the messages of these units of the due index, in the same order.

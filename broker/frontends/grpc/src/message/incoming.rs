@@ -38,7 +38,7 @@ pub(crate) struct Incoming {
     #[prost(int32, tag = "2")]
     pub sys_flag: i32,
     #[prost(int64, tag = "3")]
-    pub born_ms: i64,
+    pub(crate) born_ms: i64,
     /// In their stored form.
     #[prost(string, tag = "4")]
     pub properties: String,

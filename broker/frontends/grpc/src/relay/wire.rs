@@ -47,7 +47,7 @@ pub(crate) struct Header {
     #[prost(string, tag = "3")]
     pub client: String,
     #[prost(uint32, tag = "4")]
-    pub timeout_ms: u32,
+    pub(crate) timeout_ms: u32,
     #[prost(message, required, tag = "5")]
     pub metadata: Metadata,
 }

@@ -45,7 +45,7 @@ pub fn answer_clock(
     member: &Caller,
     command: &RemotingCommand,
 ) -> Option<RemotingCommand> {
-    let reading = membership.read_clock(member.authorize(ReadClock::default()).ok()?);
+    let reading = membership.read_clock(member.authorize(ReadClock).ok()?);
     Some(
         RemotingCommand::response_to(command, ResponseCode::SUCCESS)
             .with_body(body::encode(&reading)),

@@ -87,7 +87,7 @@ pub struct Connection {
 
 /// Counts a request as unanswered until it is dropped.
 #[derive(Debug)]
-pub struct InFlight {
+pub(crate) struct InFlight {
     connection: Arc<Connection>,
     permit: Permit,
     /// `None` at a broker without authentication.

@@ -17,7 +17,8 @@ mod ports;
 mod remoting;
 mod throttle;
 
-pub use connection::{Connection, InFlight};
+pub use connection::Connection;
+pub(crate) use connection::InFlight;
 pub use dispatch::{call, call_leader};
 pub use forwarded::ForwardedRequests;
 pub use ports::serve as serve_further_ports;

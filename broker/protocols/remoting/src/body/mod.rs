@@ -24,6 +24,7 @@ pub use admin::{
     ConsumeQueueData, ConsumerConnection, GroupList, KvTable, ProducerConnection, ProducerInfo,
     ProducerTableInfo, QueryConsumeQueue, TopicList,
 };
+use bytes::Bytes;
 pub use catalog::{
     CatalogAnswer, CatalogDifference, CatalogName, CatalogRequest, Presence, ResizeStatus,
     TopicPatch,
@@ -32,10 +33,12 @@ pub use client::{
     CheckClientConfig, ConsumerData, ConsumerListByGroup, HeartbeatData, LockBatchRequest,
     LockBatchResponse, MessageQueue, ProducerData, SubscriptionData,
 };
+use fastjson::{to_standard_json, with_bare_keys};
 pub use filters::{
     GroupFilters, MemberFilters, ReplayedQueue, SkippedMessages, SkippedReplay, TopicFilter,
 };
 pub use lanes::{HandedOver, LaneChange, LaneList, LaneStatus};
+use lenient::Lenient;
 pub use listing::{
     GroupTotals, ListedMessage, MessageList, MessageSelection, QueueTotals, RedriveProgress,
     RedriveSelection, TopicSelection, TopicTotals, TrendPoint,
@@ -53,23 +56,17 @@ pub use route::{
     BrokerData, ClusterInfo, LAYOUT_ATTRIBUTE, LAYOUT_FIELD, QueueData, RegisterBrokerBody,
     SEND_ONLY_SUFFIX, TopicRouteData,
 };
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 pub use topic::{
     ConsumerOffsetSerializeWrapper, CustomizedRetryPolicy, DataVersion, ExponentialRetryPolicy,
     GroupRetryPolicy, PERM_INHERIT, PERM_READ, PERM_WRITE, SubscriptionGroupConfig,
-    SubscriptionGroupWrapper, TopicConfig, TopicConfigAndQueueMapping, TopicConfigSerializeWrapper,
-    is_ordered,
+    SubscriptionGroupWrapper, TopicConfig, TopicConfigSerializeWrapper, is_ordered,
 };
 pub use trace::{MessageTrace, TraceEvent, TraceOutcome, TraceState, Traces};
 pub use transactions::{
     Decided, Decision, TransactionCursor, TransactionPage, TransactionSelection, TransactionState,
     Undecided,
 };
-
-use bytes::Bytes;
-use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
-
-use fastjson::{to_standard_json, with_bare_keys};
-use lenient::Lenient;
 
 use crate::{limits::MALFORMED_BYTES_MAX, utf8};
 

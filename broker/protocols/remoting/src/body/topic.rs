@@ -91,19 +91,6 @@ pub fn is_ordered(order: bool, attributes: &BTreeMap<String, String>) -> bool {
     order || matches!(kind, Some("FIFO" | "LITE"))
 }
 
-/// Response to a query for one topic (351): its configuration and, for a static topic, the mapping
-/// of its queues, which is passed on unchanged.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct TopicConfigAndQueueMapping {
-    /// The configuration; its fields and the mapping are in the same JSON object.
-    #[serde(flatten)]
-    pub config: TopicConfig,
-    /// Mapping of a static topic.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mapping_detail: Option<serde_json::Value>,
-}
-
 /// Table of topics with its version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -15,7 +15,7 @@ pub const V5_0_0: i32 = 413;
 /// 5.3.1: newer clients understand `GO_AWAY`.
 pub const V5_3_1: i32 = 475;
 /// 5.5.0.
-pub const V5_5_0: i32 = 513;
+pub(crate) const V5_5_0: i32 = 513;
 /// Version that this project announces to its peers.
 pub const CURRENT: i32 = V5_5_0;
 /// Name of [`CURRENT`], as tools show it.

@@ -10,7 +10,7 @@ use raftmq_store::{StoreError, checkpoint::Checkpoint, index::QueueIndex};
 use super::{Checkpoints, Restored, restore};
 
 /// Makes each queue begin at its next offset, without earlier messages.
-pub fn reset_index(index: &QueueIndex, state: &State) {
+pub(crate) fn reset_index(index: &QueueIndex, state: &State) {
     index.clear();
     for topic in state.topics.iter() {
         for queue in &topic.queues {
@@ -26,7 +26,11 @@ pub fn reset_index(index: &QueueIndex, state: &State) {
 impl Checkpoints {
     /// Returns an intact checkpoint to send to another node: the one at `wanted`, or else the
     /// oldest in `among`, so that the node also gets the messages after it.
-    pub fn intact_checkpoint(&self, wanted: u64, among: RangeInclusive<u64>) -> Option<Checkpoint> {
+    pub(crate) fn intact_checkpoint(
+        &self,
+        wanted: u64,
+        among: RangeInclusive<u64>,
+    ) -> Option<Checkpoint> {
         let first = self.known().contains_key(&wanted).then_some(wanted);
         let others = self.known_in(among);
         let candidates = first.into_iter().chain(others);
@@ -111,12 +115,12 @@ impl Checkpoints {
     }
 
     /// Returns whether a damaged checkpoint must be replaced; checked by the apply task.
-    pub fn needs_replacement(&self) -> bool {
+    pub(crate) fn needs_replacement(&self) -> bool {
         self.wanted.load(Ordering::SeqCst)
     }
 
     /// Records that a checkpoint is being taken.
-    pub fn replacement_started(&self) {
+    pub(crate) fn replacement_started(&self) {
         self.wanted.store(false, Ordering::SeqCst);
     }
 
@@ -167,7 +171,7 @@ impl Checkpoints {
     }
 
     /// Reads part of a checkpoint file for a peer. Also returns the length of the file.
-    pub fn read_part(
+    pub(crate) fn read_part(
         &self,
         index: u64,
         offset: u64,

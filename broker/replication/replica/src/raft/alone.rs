@@ -113,7 +113,7 @@ impl SavedVote {
 
 /// Encodes a node's vote for itself, as in the vote file.
 #[must_use]
-pub fn vote_for_itself(term: u64, id: u64) -> Vec<u8> {
+pub(crate) fn vote_for_itself(term: u64, id: u64) -> Vec<u8> {
     let vote = Vote {
         leader_id: leader_id_std::LeaderId {
             term,

@@ -305,7 +305,7 @@ impl AsyncWrite for Recorded {
 }
 
 /// Checks the parts of a checkpoint that Raft reads when it is a snapshot.
-pub fn check_snapshot(restored: &Restored) -> Option<()> {
+pub(crate) fn check_snapshot(restored: &Restored) -> Option<()> {
     let meta = snapshot_meta(restored).ok()?;
     encode_membership(meta.last_membership.membership()).ok()?;
     Some(())

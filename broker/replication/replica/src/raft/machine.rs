@@ -118,7 +118,7 @@ pub(crate) struct RaftMachineParts {
     pub machine: Arc<Machine>,
     pub checkpoints: Arc<Checkpoints>,
     pub writer: CheckpointWriter,
-    pub snapshot_target: SnapshotTarget,
+    pub(crate) snapshot_target: SnapshotTarget,
     pub boundary: SnapshotBoundary,
     /// Log id of the checkpoint the state was restored from.
     pub applied: Option<LogId>,

@@ -83,11 +83,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub(crate) use self::alone::group_of_all;
+pub(crate) use self::alone::{group_of_all, vote_for_itself};
 pub use self::{
     alone::{
         SavedVote, are_related, descends_from, group_of, has_ancestor, is_recovered, is_restored,
-        recovered_formation, restored_formation, vote_for_itself, voters_of,
+        recovered_formation, restored_formation, voters_of,
     },
     candidate::Stalls,
     error::{ChangeError, ProposeError},

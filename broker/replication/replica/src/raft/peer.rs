@@ -75,7 +75,7 @@ pub(crate) struct Local {
     /// Checks who connects; `None` = anybody may, in plain text.
     pub security: Option<Arc<dyn PeerSecurity>>,
     /// Counts frames that do not match their checksum.
-    pub mismatches: IntCounter,
+    pub(crate) mismatches: IntCounter,
 }
 
 impl Local {
@@ -162,7 +162,7 @@ pub(crate) struct PeerWriter {
     /// Feature level that the other side told, if this node connected to it.
     told: Option<Told>,
     /// Tells the side that has connected when to replace the connection.
-    pub retirement: Retirement,
+    pub(crate) retirement: Retirement,
 }
 
 /// Both halves of a connection.

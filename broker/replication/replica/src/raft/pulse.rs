@@ -124,7 +124,7 @@ impl Lateness {
 #[derive(Clone, Debug)]
 pub(crate) struct Patience {
     pub heard: Pulse,
-    pub lateness: Lateness,
+    pub(crate) lateness: Lateness,
     pub pace: ElectionPace,
     /// Maximum silence after which an election starts on a healthy machine.
     pub election_timeout: Duration,

@@ -42,7 +42,7 @@ pub(super) struct Purger {
     purge_point: PurgePoint,
     /// The highest index that Raft was asked to purge.
     scheduled: AtomicU64,
-    pub removals: Removals,
+    pub(crate) removals: Removals,
 }
 
 impl Purger {

@@ -173,7 +173,7 @@ pub(crate) struct Hello {
     pub incarnation: String,
     /// Incarnation that the sender's membership names for `to`; empty = none.
     #[serde(default)]
-    pub expects: String,
+    pub(crate) expects: String,
     /// Address at which the sender listens, by its own membership; empty = it knows none, or is of a
     /// version that does not tell.
     #[serde(default)]
@@ -455,9 +455,8 @@ pub(crate) fn decode_append(
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AppendAnswer {
     pub result: AppendResult<TypeConfig>,
-    /// Whether the follower has accepted the request, and no client waits there for the next commit. Only a leader that
-    /// supports `LEVEL_LAZY_COMMITS` may be told so.
-    pub is_unwatched: bool,
+    /// Whether the follower has accepted the request, and no client waits there for the next commit.
+    pub(crate) is_unwatched: bool,
 }
 
 impl From<AppendResult<TypeConfig>> for AppendAnswer {

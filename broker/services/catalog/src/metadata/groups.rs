@@ -18,7 +18,7 @@ use raftmq_state::{
 use super::{
     MetadataService,
     attributes::{marked, marked_change},
-    table::{Listing, Page, ROWS_AT_A_TIME, Table, data_version, read_all},
+    table::{Listing, Page, ROWS_AT_A_TIME, data_version, read_all},
 };
 use crate::cluster::{
     expiry::{EXPIRY, NEVER},
@@ -136,13 +136,6 @@ impl MetadataService {
                 || name::is_system_group(group);
             (or_default && may_be_created).then(|| SubscriptionGroupConfig::new(group).into())
         })
-    }
-
-    pub fn list_groups(
-        &self,
-        request: Authorized<'_, ListGroups>,
-    ) -> Table<SubscriptionGroupConfig> {
-        self.group_rows(request).into()
     }
 
     /// Lists the built-in groups first, with default settings unless they have been changed.

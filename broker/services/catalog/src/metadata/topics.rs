@@ -15,7 +15,7 @@ use super::{
     MetadataService,
     attributes::{AttributeChange, checked_changes, marked_change},
     system::{PERM_ALL, refuse_system_topic},
-    table::{Listing, Page, ROWS_AT_A_TIME, Table, data_version, read_all},
+    table::{Listing, Page, ROWS_AT_A_TIME, data_version, read_all},
 };
 use crate::cluster::{is_shared_topic, wanted_config};
 
@@ -119,10 +119,6 @@ impl MetadataService {
     pub fn wanted_topic(&self, request: Authorized<'_, GetTopic<'_>>) -> Option<TopicConfig> {
         let own = self.node.config().broker_name.clone();
         wanted_config(&self.node.machine.state(), &own, request.topic)
-    }
-
-    pub fn list_topics(&self, request: Authorized<'_, ListTopics>) -> Table<TopicConfig> {
-        self.topic_rows(request).into()
     }
 
     pub fn topic_rows(&self, request: Authorized<'_, ListTopics>) -> Listing<TopicConfig> {

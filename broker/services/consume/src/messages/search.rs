@@ -33,7 +33,7 @@ pub(super) struct Search {
     pub key: String,
     /// Whether the key is a tag. Otherwise both keys and unique keys are found.
     pub is_tag: bool,
-    pub begin_ms: u64,
+    pub(crate) begin_ms: u64,
     /// End of the time range, inclusive.
     pub end_ms: u64,
     pub messages_max: usize,

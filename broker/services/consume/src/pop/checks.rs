@@ -43,7 +43,7 @@ pub(super) struct Pop<'a> {
     /// Set if the filter leaves messages out.
     pub carried: Option<Carried<'a>>,
     /// A client that compares tags does so with retries too.
-    pub tag_check: TagCheck,
+    pub(crate) tag_check: TagCheck,
     /// Set if the pop reads lite topics instead of the queues of their parent.
     pub lite: Option<Reader<'a>>,
 }

@@ -45,7 +45,7 @@ const HEARTBEAT_WAIT: Duration = Duration::from_secs(1);
 const HEARTBEAT_POLL: Duration = Duration::from_millis(20);
 
 /// The filters that a follower knows for a pull that it forwards. The leader may have no heartbeat of that consumer, or
-/// of the other members. Earlier releases ignore this.
+/// of the other members.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ForwardedFilters {
@@ -105,7 +105,7 @@ pub(super) struct PullFilter<'a> {
     /// Whether the pull must be answered empty at once.
     pub is_late: bool,
     /// Whether the connection has not announced a filter of its own.
-    pub is_guess: bool,
+    pub(crate) is_guess: bool,
     source: Source<'a>,
     asker: Asker<'a>,
     bearing: Bearing,
@@ -377,9 +377,7 @@ fn known(parts: &PullParts, pull: &Pull<'_>, asker: Asker<'_>, version: i64) -> 
         }
     };
     let members = parts.sessions.subscribers(group, topic, asker);
-    // A follower of an earlier release forwards no filters, and no heartbeat will come through it.
-    let is_forwarded = matches!(asker, Asker::Unknown) && parts.node.machine.level() < LEVEL_SKIPS;
-    decide(&members, version, logged).filter(|known| is_forwarded || known.may_serve(&members))
+    decide(&members, version, logged).filter(|known| known.may_serve(&members))
 }
 
 /// Applies rules 1 and 3 to a pull that names `version`. `logged` is called only if the sessions do not know it.

@@ -363,7 +363,7 @@ impl Found {
     }
 
     /// Whether `next` lies behind messages that this node has purged.
-    pub fn skips_purged(&self) -> bool {
+    pub(crate) fn skips_purged(&self) -> bool {
         matches!(
             self.status,
             Status::OffsetTooSmall | Status::MessageWasRemoving

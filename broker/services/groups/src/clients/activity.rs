@@ -152,7 +152,7 @@ impl ConsumerActivity {
     }
 
     /// Whether a group has pulled or popped within this time, or has lately read or committed an offset.
-    pub fn is_active(&self, group: &str, within: Duration) -> bool {
+    pub(crate) fn is_active(&self, group: &str, within: Duration) -> bool {
         let groups = self.0.read();
         let mut topics = groups.get(group).into_iter().flat_map(BTreeMap::values);
         topics.any(|reader| {

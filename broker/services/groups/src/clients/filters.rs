@@ -179,9 +179,9 @@ pub(super) struct Effects {
     /// Whether clustering members have different filters for a topic, or a member has replaced its own.
     pub has_differed: bool,
     /// The topics for which the member has replaced its filter.
-    pub refiltered: Vec<String>,
+    pub(crate) refiltered: Vec<String>,
     /// Whether the group has got or lost a topic.
-    pub has_other_topics: bool,
+    pub(crate) has_other_topics: bool,
 }
 
 /// The newest subscription to each topic, as tools are shown it.

@@ -43,12 +43,14 @@ impl Idle {
         self.looks.swap(0, Ordering::Relaxed)
     }
 
-    pub fn notices(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn notices(&self) -> usize {
         self.notices.load(Ordering::Relaxed)
     }
 }
 
-pub fn idle_channel(id: u64) -> Arc<dyn ClientChannel> {
+#[cfg(test)]
+pub(crate) fn idle_channel(id: u64) -> Arc<dyn ClientChannel> {
     Idle::new(id)
 }
 

@@ -166,7 +166,7 @@ impl Selection {
     }
 
     /// Whether both are sure to give the same verdicts.
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
         let shape = |one: &Self| {
             let has_extra = one.disagreement.as_ref().map(|all| all.extra.is_some());
             (one.tag_check, has_extra, one.filters().count())

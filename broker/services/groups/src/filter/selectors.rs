@@ -20,7 +20,7 @@ struct Kept {
 
 /// Owns its lock, which is held for map operations only.
 #[derive(Debug, Default)]
-pub struct Selectors {
+pub(crate) struct Selectors {
     inner: Mutex<Kept>,
 }
 

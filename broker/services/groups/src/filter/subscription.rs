@@ -72,7 +72,7 @@ impl Subscription {
     }
 
     /// Whether a heartbeat repeats it word for word, in any version.
-    pub fn is_repeated_by(&self, said: &SubscriptionData) -> bool {
+    pub(crate) fn is_repeated_by(&self, said: &SubscriptionData) -> bool {
         let known = &self.data;
         known.sub_string == said.sub_string
             && known.expression_type == said.expression_type

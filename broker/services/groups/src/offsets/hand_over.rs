@@ -35,7 +35,7 @@ impl Operation for AdoptOffsets {
 
 impl OffsetService {
     /// Saves held offsets and hands them over, for as long as the process runs.
-    pub async fn run_held(self: Arc<Self>, disk: Arc<dyn Disk>) {
+    pub(crate) async fn run_held(self: Arc<Self>, disk: Arc<dyn Disk>) {
         let held = &self.commits.held;
         let mut changes = held.changes();
         let mut save_at = Instant::now();

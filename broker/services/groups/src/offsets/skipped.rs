@@ -110,13 +110,15 @@ impl OffsetService {
         told.differing_topics = self.sessions.differing_topics(group);
         for (_, topic) in self.sessions.skips.readers(node, Some(group)) {
             for skip in self.sessions.skips.of(node, group, &topic) {
-                let mut row = SkippedMessages::default();
-                row.replayable = is_replayable(node, &self.sessions, (group, &topic), &skip);
-                row.first_offsets = first_offsets(node, &topic, &skip);
-                row.topic.clone_from(&topic);
-                (row.messages, row.last_ms) = (skip.messages, skip.last_ms);
-                (row.expression_type, row.expression) = (skip.expression_type, skip.expression);
-                told.skipped.push(row);
+                told.skipped.push(SkippedMessages {
+                    replayable: is_replayable(node, &self.sessions, (group, &topic), &skip),
+                    first_offsets: first_offsets(node, &topic, &skip),
+                    topic: topic.clone(),
+                    messages: skip.messages,
+                    last_ms: skip.last_ms,
+                    expression_type: skip.expression_type,
+                    expression: skip.expression,
+                });
             }
         }
         told
@@ -222,9 +224,11 @@ impl OffsetService {
                 // Another member may still have what this one has purged.
                 purged::check_complete(node, topic, queue_id, min).await?;
             }
-            let mut queue = ReplayedQueue::default();
-            queue.queue_id = queue_id;
-            queue.from_offset = node.machine.state().consumer_offset(group, topic, queue_id);
+            let mut queue = ReplayedQueue {
+                queue_id,
+                from_offset: node.machine.state().consumer_offset(group, topic, queue_id),
+                ..ReplayedQueue::default()
+            };
             let position = match queue.from_offset {
                 None => self.starts.first_owed(group, topic, number).await?,
                 committed => committed,

@@ -6,10 +6,9 @@ mod topics;
 
 pub use self::{
     groups::{create_group, find_or_create_group},
-    lite::lite_topics_max,
-    topics::{ensure_topic, ensure_topic_for_send, seconds},
-};
-pub use self::{
-    lite::check_lite_name,
-    topics::{MESSAGE_TYPE, PERM_READ_WRITE, PRIORITY, has_priorities, unit_flag},
+    lite::{check_lite_name, lite_topics_max},
+    topics::{
+        MESSAGE_TYPE, PERM_READ_WRITE, PRIORITY, ensure_topic, ensure_topic_for_send,
+        has_priorities, seconds,
+    },
 };

@@ -55,7 +55,7 @@ pub async fn ensure_topic_for_send(
 }
 
 /// Returns the system flag of a topic that a client creates by using it. Name servers list topics by it.
-pub fn unit_flag(topic: &str, unit_mode: bool) -> i32 {
+pub(crate) fn unit_flag(topic: &str, unit_mode: bool) -> i32 {
     match (unit_mode, name::group_of_retry_topic(topic)) {
         (false, _) => 0,
         (true, None) => UNIT,

@@ -55,7 +55,7 @@ impl From<DiskQueueError> for crate::error::Error {
 
 impl DiskQueue {
     /// Creates the queue for reads of messages that are not in memory.
-    pub fn for_cold_reads() -> Self {
+    pub(crate) fn for_cold_reads() -> Self {
         Self::new(COLD_READS_MAX, COLD_READ_TIMEOUT)
     }
 

@@ -12,7 +12,7 @@ pub mod members;
 pub(crate) mod opened;
 pub(crate) mod peer_logs;
 mod problems;
-pub mod queries;
+pub(crate) mod queries;
 mod search;
 mod sizes;
 pub mod startup;

@@ -94,10 +94,12 @@ impl ProduceService {
         }
         // A deposed leader must not say that nothing is left.
         node.confirm_leader().await?;
-        let mut progress = RedriveProgress::default();
-        progress.before = *selection
-            .before
-            .get_or_insert(node.machine.log().max_physical());
+        let mut progress = RedriveProgress {
+            before: *selection
+                .before
+                .get_or_insert(node.machine.log().max_physical()),
+            ..RedriveProgress::default()
+        };
         let (reader, topic) = (Arc::clone(node), request.topic.clone());
         let read = move || next_batch(&reader, &topic, &selection);
         let batch = node.cold_reads.run(read).await??;

@@ -14,11 +14,11 @@ const MEMORY: Duration = Duration::from_secs(600);
 
 /// Damaged ranges of the log, and when each was first found. There are only a few, as each is waited for.
 #[derive(Debug, Default)]
-pub struct DamagedPlaces(BTreeMap<u64, Instant>);
+pub(crate) struct DamagedPlaces(BTreeMap<u64, Instant>);
 
 impl DamagedPlaces {
     /// Whether to wait for the unreadable message at `physical_offset`, because it may still be repaired.
-    pub fn waits_for(&mut self, error: &StoreError, physical_offset: u64) -> bool {
+    pub(crate) fn waits_for(&mut self, error: &StoreError, physical_offset: u64) -> bool {
         self.0.retain(|_, since| since.elapsed() < MEMORY);
         let place = place_of(error, physical_offset);
         let since = self.0.entry(place).or_insert_with(Instant::now);
@@ -26,7 +26,7 @@ impl DamagedPlaces {
     }
 
     /// Whether this damaged range is known already.
-    pub fn knows(&self, error: &StoreError, physical_offset: u64) -> bool {
+    pub(crate) fn knows(&self, error: &StoreError, physical_offset: u64) -> bool {
         self.0.contains_key(&place_of(error, physical_offset))
     }
 }

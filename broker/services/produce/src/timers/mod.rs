@@ -16,9 +16,8 @@ use futures::future::BoxFuture;
 use raftmq_node::Node;
 use raftmq_store::Disk;
 
-pub use self::{
-    damaged::DamagedPlaces, delay::half_kept_ms, recall::RecallMessage, upcoming::Upcoming,
-};
+pub(crate) use self::damaged::DamagedPlaces;
+pub use self::{delay::half_kept_ms, recall::RecallMessage, upcoming::Upcoming};
 
 /// Delivers waiting messages when they are due, unless their producers recall them.
 #[derive(Debug)]

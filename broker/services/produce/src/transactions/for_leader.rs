@@ -30,7 +30,7 @@ pub struct CheckForLeader {
 
 impl CheckForLeader {
     /// Returns the answer of a member that has no producers.
-    pub fn without_producers(&self) -> Vec<CheckResult> {
+    pub(crate) fn without_producers(&self) -> Vec<CheckResult> {
         vec![CheckResult::NoProducer; self.halves.len()]
     }
 }

@@ -180,17 +180,21 @@ impl Lister<'_> {
         if !is_selected {
             return;
         }
-        let mut row = Undecided::default();
-        row.state = self.state_of(record, half);
-        if row.state == TransactionState::New && !selection.with_new {
+        let state = self.state_of(record, half);
+        if state == TransactionState::New && !selection.with_new {
             self.page.new += 1;
             return;
         }
-        (row.id, row.at, row.topic) = (id, record.physical_offset, topic.to_owned());
-        (row.producer_group, row.keys) = (cut(group), cut(keys));
-        row.born_ms = u64::try_from(record.born_timestamp_ms).unwrap_or(0);
-        row.checks = half.map(|half| half.checks);
-        self.page.rows.push(row);
+        self.page.rows.push(Undecided {
+            state,
+            id,
+            at: record.physical_offset,
+            topic: topic.to_owned(),
+            producer_group: cut(group),
+            keys: cut(keys),
+            born_ms: u64::try_from(record.born_timestamp_ms).unwrap_or(0),
+            checks: half.map(|half| half.checks),
+        });
     }
 
     fn state_of(&self, record: &MessageRecord, half: Option<&HalfMessage>) -> TransactionState {

@@ -41,7 +41,7 @@ impl Rounds {
     }
 
     /// Waits for the next round, but no longer than `limit`.
-    pub async fn wait_at_most(&mut self, limit: Duration) {
+    pub(crate) async fn wait_at_most(&mut self, limit: Duration) {
         sleep(self.pause.min(limit)).await;
         self.pause = (self.pause * 2).min(self.pause_max);
         self.number += 1;

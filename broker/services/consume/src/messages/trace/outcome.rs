@@ -32,7 +32,7 @@ use crate::messages::finder::{Finder, without_body};
 const COPIES_MAX: usize = 40;
 
 pub(super) struct Judge<'a> {
-    pub finder: &'a Finder,
+    pub(crate) finder: &'a Finder,
     pub filters: &'a FilterParser,
     pub skips: &'a raftmq_groups::skips::Skips,
     pub sightings: &'a Sightings,

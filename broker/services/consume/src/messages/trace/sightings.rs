@@ -74,9 +74,9 @@ pub(super) struct Sighting {
     /// Client ids by address.
     pub consumers: BTreeMap<SocketAddr, String>,
     /// Whether the group pulls or pops the topic at present.
-    pub is_reading: bool,
+    pub(crate) is_reading: bool,
     /// Whether it gets what is in `%RETRY%group`.
-    pub reads_retries: bool,
+    pub(crate) reads_retries: bool,
     pub subscription: Option<SubscriptionData>,
     /// Whether its members have different filters for a topic.
     pub is_divided: bool,
@@ -89,13 +89,13 @@ pub(super) struct SeenPull {
     pub address: u64,
     pub consumer: SocketAddr,
     /// It happened in this range. Unit: ms since 1970.
-    pub first_ms: u64,
+    pub(crate) first_ms: u64,
     pub last_ms: u64,
     /// Whether the filter of the pull has left the copy out.
-    pub is_filtered: bool,
+    pub(crate) is_filtered: bool,
     /// Whether another member subscribed to it then.
     #[serde(default)]
-    pub is_skipped: bool,
+    pub(crate) is_skipped: bool,
 }
 
 impl Sightings {

@@ -138,7 +138,7 @@ impl Sessions {
     }
 
     /// Returns the topics for which clustering members of a group have different filters, at any broker.
-    pub fn differing_topics(&self, group: &str) -> Vec<String> {
+    pub(crate) fn differing_topics(&self, group: &str) -> Vec<String> {
         self.lock().differing_topics(group)
     }
 
@@ -179,7 +179,7 @@ impl Sessions {
 
     /// Returns the members of a group as administrators see them, each with its own filters. Of a very large group,
     /// those are the first by client id.
-    pub fn member_filters(&self, group: &str) -> Vec<MemberFilters> {
+    pub(crate) fn member_filters(&self, group: &str) -> Vec<MemberFilters> {
         let Some(group) = self.listed_group(group) else {
             return Vec::new();
         };

@@ -62,9 +62,9 @@ impl fmt::Display for Beginning {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QueueOffsets {
     /// Of the first message since the start that was reported.
-    pub at_start: u64,
+    pub(crate) at_start: u64,
     /// Of the first message since [`Beginning::skipped_until_ms`].
-    pub after_skipped: u64,
+    pub(crate) after_skipped: u64,
     pub committed: Option<u64>,
 }
 

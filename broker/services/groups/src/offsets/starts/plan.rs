@@ -116,7 +116,7 @@ pub(super) type Change = (String, String, Option<AdoptedStart>);
 pub(super) struct Asked {
     pub at_ms: u64,
     /// The previous answer of that broker name, or else the start of this process. A start of unknown age counts from then.
-    pub previous_ms: u64,
+    pub(crate) previous_ms: u64,
 }
 
 /// Returns the starts in the answer of a broker name that matter here, and are earlier than the adopted ones.

@@ -3,7 +3,7 @@
 use raftmq_node::{names::registry::ListStarts, testing::state_with};
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_replica::raft::restored_formation;
-use raftmq_state::{ClaimChange, Command, CommitMode, OffsetCommit, level::LEVEL_LATE_STARTS};
+use raftmq_state::{ClaimChange, Command, CommitMode, OffsetCommit, level::LEVEL_FLOOR};
 
 use super::*;
 use crate::offsets::starts::{
@@ -19,7 +19,7 @@ const ASKED: Asked = Asked {
 
 /// Returns a state with the consumer group `g`, the topic `t` of two queues, and these changes.
 fn state(more: impl IntoIterator<Item = Command>) -> State {
-    let level = LEVEL_LATE_STARTS;
+    let level = LEVEL_FLOOR;
     let basis = [
         Command::RaiseLevel { level },
         Command::PutTopic {

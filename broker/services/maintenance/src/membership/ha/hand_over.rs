@@ -29,7 +29,7 @@ const TOLD_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Successor {
     pub node_id: u64,
     /// Whether it only asks for the state of the master.
-    pub is_question: bool,
+    pub(crate) is_question: bool,
 }
 
 impl Operation for Successor {
