@@ -58,7 +58,7 @@ use tokio::{
 };
 
 pub use self::error::RunError;
-pub(crate) use self::survivor::{LocalSurvivors, open_other_survivor, open_survivor};
+pub(crate) use self::survivor::{LocalSurvivors, open_survivor};
 use self::{
     disk_threads::start_disk_threads,
     folders::Folders,

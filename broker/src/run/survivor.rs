@@ -56,7 +56,7 @@ pub(crate) async fn open_survivor(
 ///
 /// # Errors
 /// As [`open_survivor`].
-pub(crate) async fn open_other_survivor(
+async fn open_other_survivor(
     config: &BrokerConfig,
     root: &Path,
     disk: &Arc<dyn Disk>,

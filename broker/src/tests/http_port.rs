@@ -281,8 +281,12 @@ async fn the_status_follows_a_drain_and_a_group_cannot_lose_all_voters() {
             notice_ms: u32::MAX,
         };
         client.set_drain(request).await.unwrap();
-        let shown = status(&mut client).await.drain;
-        assert_eq!(shown.map(|one| one.drained), drain.then_some(false));
+        let is_shown = async {
+            while status(&mut client).await.drain.map(|one| one.drained) != drain.then_some(false) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(PATIENCE, is_shown).await.unwrap();
     }
     let refused = client
         .change_membership(api::ChangeMembershipRequest::default())

@@ -31,7 +31,7 @@ pub(crate) use self::{
     archive::{ArchiveStatus, Backup, RestoreFrom, RestorePhase, RestoreStatus},
     backup::{CompletedBackup, RaftBackup, RaftBackupStatus},
     declared::{AppliedTo, ClusterRef, DeclaredStatus, DeletionPolicy, LANE_OPENED},
-    group::{GroupRetryPolicy, RaftGroup, RaftGroupSpec},
+    group::{GroupRetryPolicy, RaftGroup},
     inherited::InheritedMetadata,
     listener::{
         GrpcListener, LISTENER_NAME_LENGTH_MAX, LISTENERS_MAX, Listener, ListenerKind,
@@ -45,7 +45,7 @@ pub(crate) use self::{
         MemberRole, MemberStatus, MovePhase, RaftClusterStatus, Recovery, Restart,
         SharedListenerStatus, Summary, VolumeMove,
     },
-    topic::{RaftTopic, RaftTopicSpec, TOPIC_NAME_LENGTH_MAX},
+    topic::{RaftTopic, TOPIC_NAME_LENGTH_MAX},
     user::{
         Decision, KeyRotation, KeyRotationPhase, KeyRotationStatus, Permission, RaftUser,
         RaftUserStatus,

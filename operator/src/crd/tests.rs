@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::rules::OWNED_CONFIG_KEYS;
 use super::{
-    DeletionPolicy, RaftBackup, RaftCluster, RaftClusterSpec, RaftGroup, RaftGroupSpec, RaftTopic,
-    RaftTopicSpec, RaftUser,
+    DeletionPolicy, RaftBackup, RaftCluster, RaftClusterSpec, RaftGroup, RaftTopic, RaftUser,
+    group::RaftGroupSpec, topic::RaftTopicSpec,
 };
 
 /// Root of the repository.

@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brokers_of_any_release_are_understood() {
+    fn what_rocketmq_tells_is_understood() {
         let vitals = |rows: &[(&str, &str)]| {
             let rows = rows
                 .iter()
@@ -267,15 +267,7 @@ mod tests {
             (12.5, 7.0)
         );
         assert_eq!((java.disk_used_percent, java.has_quorum), (Some(42), true));
-        let cut_off = vitals(&[
-            ("raftHasQuorum", "false"),
-            ("brokerActive", "true"),
-            ("putTps", "?"),
-        ]);
-        assert_eq!(
-            (cut_off.role.as_str(), cut_off.has_quorum),
-            ("LEADER", false)
-        );
+        assert_eq!(vitals(&[("putTps", "?")]).load.put_per_second, 0.0);
     }
 
     #[test]

@@ -107,7 +107,9 @@ pub fn parse_json<T: DeserializeOwned>(text: &str) -> io::Result<T> {
         allow_missing_commas: false,
         ..ParseOptions::default()
     };
-    parse_to_serde_value(text, &options).map_err(|error| invalid(error.to_string()))
+    let parsed: Option<T> =
+        parse_to_serde_value(text, &options).map_err(|error| invalid(error.to_string()))?;
+    parsed.ok_or_else(|| invalid("there is no JSON value".to_owned()))
 }
 
 /// Escapes a value for a properties file, so that it reads back the same.
@@ -268,9 +270,8 @@ mod tests {
         for file in saved("{ // 端口\n \"port\": 8080, /* x */ 'url': \"a://b\",\n}") {
             assert_eq!(parse(&file).unwrap(), json!({"port": 8080, "url": "a://b"}));
         }
-        for wrong in ["{\"a\": 1 \"b\": 2}", "{\"a\": 1", &"[".repeat(100_000)] {
+        for wrong in ["", "{\"a\": 1 \"b\": 2}", "{\"a\": 1", &"[".repeat(100_000)] {
             assert!(parse(wrong.as_bytes()).is_err());
         }
-        assert!(parse_json::<serde_json::Map<String, Value>>("").is_err());
     }
 }

@@ -1,8 +1,6 @@
 //! A timeline: the history of one group. A restore, a forced recovery and a forced promotion each begin a new one, which
 //! has all the log that it needs.
 
-use std::fmt::Write as _;
-
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 

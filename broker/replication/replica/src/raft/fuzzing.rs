@@ -253,9 +253,16 @@ pub fn raft_connection(bytes: &[u8]) -> usize {
         reach: Arc::default(),
         security: None,
     };
-    let peer = Recorded(Bytes::copy_from_slice(bytes));
+    // Changed bytes must get past the checksums, which have tests of their own.
+    let mut rest = BytesMut::from(bytes);
+    let Ok(Some((kind, hello))) = wire::take_frame(&mut rest) else {
+        return 0;
+    };
+    let hello = wire::encode_raw(kind, &wire::checksum::with_field(hello.to_vec()));
+    let peer = Recorded([&hello[..], &rest].concat().into());
     let work = async {
         let (mut connection, _) = peer::accept(Box::new(peer), &local).await.ok()?;
+        connection.reader.mismatches = None;
         let mut frames = 0;
         while let Ok(Some(_)) = connection.reader.next().await {
             frames += 1;

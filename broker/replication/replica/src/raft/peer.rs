@@ -147,7 +147,7 @@ pub(crate) struct PeerReader {
     /// Its share of the memory for unfinished frames of all connections; `None` = not counted.
     held: Option<Held>,
     /// Present if frames have checksums, and counts those that do not match.
-    mismatches: Option<IntCounter>,
+    pub(super) mismatches: Option<IntCounter>,
     /// Checksum of the frame in `buffer`, once its prefix is read.
     checksum: Option<u32>,
 }

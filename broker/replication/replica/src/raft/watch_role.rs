@@ -179,8 +179,11 @@ impl Follower {
             let reason = refused
                 .or_else(|| not_ready_reason(&metrics, leader_seen.elapsed(), &self.own.local))
                 .or(lacks)
-                .or_else(|| is_new.then(|| NOTHING_APPLIED.into()))
-                .or_else(|| (level < LEVEL_FLOOR).then(|| below_floor(level)));
+                .or_else(|| is_new.then(|| NOTHING_APPLIED.into()));
+            let reason = match is_new || level >= LEVEL_FLOOR {
+                true => reason,
+                false => Some(below_floor(level, reason)),
+            };
             publish(&metrics, &self.own, reason, &self.role, &self.status);
             // A new leader is ready as soon as the state machine has applied an entry of its term,
             // which only the full metrics show; at other times they change with every entry.
@@ -378,9 +381,11 @@ fn answers(metrics: &RaftMetrics<TypeConfig>, peer: u64) -> bool {
         .is_some_and(|acked| acked.elapsed() < SILENCE_MAX)
 }
 
-fn below_floor(level: u8) -> String {
+/// Returns why a node with old data is not ready, after any other `reason`.
+fn below_floor(level: u8, reason: Option<String>) -> String {
+    let other = reason.map(|reason| reason + "; ").unwrap_or_default();
     format!(
-        "its data has feature level {level}, and this release serves from {LEVEL_FLOOR} on; the leader raises the level, \
+        "{other}its data has feature level {level}, and this release serves from {LEVEL_FLOOR} on; the leader raises the level, \
          unless raftFeatureLevelMax holds it there"
     )
 }

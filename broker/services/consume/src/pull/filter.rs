@@ -32,7 +32,6 @@ use raftmq_node::{
     error::{Cause, Error},
 };
 use raftmq_remoting::{body::SubscriptionData, name};
-use raftmq_state::level::LEVEL_SKIPS;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
