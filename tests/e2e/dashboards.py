@@ -29,7 +29,7 @@ EMPTY = {
     "broker_result:raftmq_requests_refused:rate5m": "no request was refused",
     'result=~"SYSTEM_ERROR': "no request was refused",
     LEADERLESS: "every broker name has a leader",
-    '"reason", "DiskFull"': "no broker has a problem",
+    "(raftmq_problem{": "no broker has a problem",
     "ALERTS": "no alert fires",
     "raftmq_group_paused": "no group is paused",
     "raftmq_transactions_hanging": "no transaction hangs",

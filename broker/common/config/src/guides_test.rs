@@ -441,13 +441,20 @@ fn a_file_in_another_encoding_starts() {
     std::fs::write(&path, b"# \xb4\xe6\xb4\xa2\xc2\xb7\xbe\xb6\nbrokerName=a\n").unwrap();
     let (config, warnings) = BrokerConfig::load(std::slice::from_ref(&path), &[]).unwrap();
     assert_eq!((config.broker_name.as_str(), warnings), ("a", vec![]));
-    // A guess at a value would open another folder.
-    std::fs::write(&path, b"storePathRootDir=/\xfcber\n").unwrap();
-    let error = BrokerConfig::load_lenient(&[path], &[]).unwrap_err();
-    assert!(
-        error.to_string().contains("storePathRootDir is not UTF-8"),
-        "{error}"
-    );
+    // The second path is valid UTF-8, but meant other characters to the releases that made the folder.
+    for folder in [&b"\xfcber"[..], "数据".as_bytes()] {
+        std::fs::write(&path, [b"# \xb4\xe6\nstorePathRootDir=/", folder].concat()).unwrap();
+        let error = BrokerConfig::load_lenient(std::slice::from_ref(&path), &[]).unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .contains("storePathRootDir has characters beyond ASCII"),
+            "{error}"
+        );
+    }
+    std::fs::write(&path, b"# \xb4\xe6\nstorePathRootDir=/\\u00fcber").unwrap();
+    let (config, _) = BrokerConfig::load(&[path], &[]).unwrap();
+    assert_eq!(config.store_root.to_str(), Some("/über"));
 }
 
 #[test]

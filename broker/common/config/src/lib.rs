@@ -264,10 +264,7 @@ fn apply<C>(config: &mut C, table: &keys::Table<C>, report: &mut Report<'_>) {
                 continue;
             }
             if value.contains(char::REPLACEMENT_CHARACTER) {
-                report.problem(
-                    key,
-                    format_args!("the value of {key} is not UTF-8; save the file as UTF-8"),
-                );
+                report.problem(key, format_args!("{key} {UNKNOWN_CHARACTERS}"));
             } else if let Err(expected) = (row.field)(config).set(value) {
                 report.problem(key, format_args!("{key} must be {expected}, not '{value}'"));
             }
@@ -285,6 +282,10 @@ fn apply<C>(config: &mut C, table: &keys::Table<C>, report: &mut Report<'_>) {
         }
     }
 }
+
+/// Saving the file as UTF-8 is not advised, because a path would then lead to another folder than before.
+const UNKNOWN_CHARACTERS: &str = "has characters beyond ASCII, and its file is not UTF-8. Write each such byte as an escape, \
+    E6 as \\u00e6: RocketMQ and releases before 0.7.0 read it so, and an existing folder has that name";
 
 /// Reads a configuration file. Text beyond ASCII is usually in comments, so an unknown encoding is no error.
 fn read(path: &Path) -> Result<String, ConfigError> {

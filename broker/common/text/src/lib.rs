@@ -10,7 +10,7 @@ use std::{
     path::Path,
 };
 
-use encoding_rs::{UTF_8, UTF_16LE};
+use encoding_rs::UTF_8;
 use jsonc_parser::{ParseOptions, parse_to_serde_value};
 use serde::de::DeserializeOwned;
 
@@ -66,7 +66,8 @@ impl Text {
             )));
         }
         // A line that a Unix shell has appended would read as other characters, and its key would have no effect.
-        if is_malformed && encoding != UTF_8 || encoding == UTF_16LE && file.ends_with(b"\n") {
+        let has_narrow_end = file.ends_with(b"\n") && !text.ends_with('\n');
+        if encoding != UTF_8 && (is_malformed || has_narrow_end) {
             let text = "the file begins as UTF-16, but is damaged or goes on in another encoding; save it as UTF-8";
             return Err(invalid(text.to_owned()));
         }
@@ -95,9 +96,13 @@ impl Text {
         }
     }
 
-    /// Returns the text with U+FFFD for an unknown encoding. That suits files whose text beyond ASCII is in comments.
+    /// Returns the text. If the file is not UTF-8, all beyond ASCII becomes U+FFFD, since even bytes that are valid UTF-8 may
+    /// mean something else there. That suits files whose text beyond ASCII is in comments.
     pub fn into_string_lossy(self) -> String {
-        self.text
+        match self.malformed {
+            Some(_) => self.text.replace(|one: char| !one.is_ascii(), "\u{fffd}"),
+            None => self.text,
+        }
     }
 }
 
@@ -243,6 +248,7 @@ mod tests {
             &b"\xff\xfea\0b"[..],
             b"\xff\xfea\0\x3d\xd8",
             b"\xff\xfea\0b=1\n",
+            b"\xfe\xff\0ab=1\n",
         ] {
             assert!(error_of(file).contains("begins as UTF-16"));
         }

@@ -10,6 +10,7 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendError},
 };
 use raftmq_host::framing::frame_io::Refusals;
+use raftmq_state::level::LEVEL_FLOOR;
 use raftmq_store::{CommitLog, HEADER_BYTES, RangeSource};
 use raftmq_telemetry::health::node_name;
 use tokio::{
@@ -41,6 +42,7 @@ use crate::{
     config::GroupFormation,
     disk_guard::{RoomLimits, room},
     long_poll::LongPoll,
+    machine::Machine,
     metrics::Metrics,
     net::{Accepted, Listener},
 };
@@ -79,6 +81,7 @@ pub(crate) struct RaftServer {
     pub log: Arc<CommitLog>,
     pub checkpoints: Arc<Checkpoints>,
     pub pulls: Arc<LongPoll>,
+    pub machine: Arc<Machine>,
     pub room: RoomLimits,
     pub metrics: Arc<Metrics>,
 }
@@ -223,7 +226,7 @@ impl RaftServer {
         let appends = Appends {
             reader,
             continuity,
-            log: Arc::clone(&self.log),
+            machine: Arc::clone(&self.machine),
             limits: self.room,
             unanswered,
         };
@@ -395,7 +398,7 @@ impl RaftServer {
 struct Appends {
     reader: PeerReader,
     continuity: Continuity,
-    log: Arc<CommitLog>,
+    machine: Arc<Machine>,
     limits: RoomLimits,
     unanswered: Unanswered,
 }
@@ -418,7 +421,12 @@ impl Appends {
             EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_BYTES_SMALL,
         });
         let payloads: u64 = payloads.sum();
-        if !has_room(&self.log, self.limits, payloads, &self.unanswered).await {
+        // Old data is served only after the entry that raises its level, so that may use the reserve.
+        let reserve = match self.machine.level() < LEVEL_FLOOR {
+            true => self.limits.election_room,
+            false => self.limits.follower_room,
+        };
+        if !has_room(self.machine.log(), reserve, payloads, &self.unanswered).await {
             tracing::debug!("append stream closed: the disk has no room for its entries");
             return None;
         }
@@ -427,17 +435,12 @@ impl Appends {
     }
 }
 
-/// Returns whether there is room for `payloads` bytes of entries, after waiting a while for it. A
-/// node with a full disk then falls behind, because a failed write would end its process.
-async fn has_room(
-    log: &CommitLog,
-    limits: RoomLimits,
-    payloads: u64,
-    unanswered: &Unanswered,
-) -> bool {
+/// Returns whether there is room for `payloads` bytes of entries beside `reserve`, after waiting a while for it.
+/// A node with a full disk then falls behind, because a failed write would end its process.
+async fn has_room(log: &CommitLog, reserve: u64, payloads: u64, unanswered: &Unanswered) -> bool {
     for _ in 0..ROOM_LOOKS_MAX {
         // Those that Raft has not answered may not be written yet.
-        if payloads == 0 || room(log) >= limits.follower_room + payloads + unanswered.bytes() {
+        if payloads == 0 || room(log) >= reserve + payloads + unanswered.bytes() {
             return true;
         }
         sleep(ROOM_PAUSE).await;

@@ -386,7 +386,7 @@ fn below_floor(level: u8, reason: Option<String>) -> String {
     let other = reason.map(|reason| reason + "; ").unwrap_or_default();
     format!(
         "{other}its data has feature level {level}, and this release serves from {LEVEL_FLOOR} on; the leader raises the level, \
-         unless raftFeatureLevelMax holds it there"
+         unless raftFeatureLevelMax holds it there: then run `raftmq cluster config BROKER-NAME --set raftFeatureLevelMax={LEVEL_FLOOR}`"
     )
 }
 

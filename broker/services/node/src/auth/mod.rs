@@ -158,9 +158,12 @@ impl AuthService {
     /// Fails while this member may not know of a revocation.
     pub fn check_ready(&self) -> Result<(), Error> {
         if !self.has_caught_up() || self.node.awaits_catalog() {
-            let why = match self.node.consensus.status().borrow().leader_id.is_some() {
-                true => "",
-                false => "; it waits for its peers, or to be added to the group",
+            let status = Arc::clone(&self.node.consensus.status().borrow());
+            let why = match (&status.not_ready_reason, status.leader_id) {
+                // Waiting may not help.
+                (Some(reason), _) if self.node.machine.is_below_floor() => format!("; {reason}"),
+                (_, Some(_)) => String::new(),
+                (_, None) => "; it waits for its peers, or to be added to the group".to_owned(),
             };
             let text = format!(
                 "this broker cannot check users until it has caught up with its group{why}"
