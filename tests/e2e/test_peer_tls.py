@@ -9,11 +9,13 @@ import struct
 import pytest
 
 import cluster as e2e
+import log_files
 import configured
 import log_files
 import remoting
 from certificates import Authority, openssl
 from peer_tls import CALM, GROUP, TIMEOUT, CertifiedBrokers, raftmq
+from support.rolls import LEVEL_MAX
 
 HELLO, HELLO_RESULT = 1, 2
 # The tests dial n1, which is node 2, as node 9.
@@ -50,15 +52,18 @@ def context_of(pair=None, protocols=("raftmq-peer",)):
 def greet(group, tls, **other):
     """Returns a connection whose hello n1 has accepted, or None if it gets no answer."""
     hello = {"version": 1, "cluster": "E2eCluster", "group": "E2eBroker", "from": 9, "to": 2, "channel": "control"}
-    body = json.dumps({**hello, **other}).encode()
+    vouched = json.dumps({**hello, "level": LEVEL_MAX, **other}).encode().removesuffix(b"}")
+    body = vouched + b',"checksum":"%08x"}' % log_files.crc32c(vouched)
     try:
         connection = remoting.Connection(group.all_nodes["n1"]["raftAddress"], TIMEOUT, tls=tls).socket
         connection.sendall(struct.pack(">IB", len(body) + 1, HELLO) + body)
         answer = connection.recv(4096)
     except (ssl.SSLError, ConnectionError):
         return None
-    assert answer in (b"", struct.pack(">IB", 1, HELLO_RESULT))
-    return connection if answer else None
+    if not answer:
+        return None
+    assert (answer[4], json.loads(answer[5:])["refusal"]) == (HELLO_RESULT, "")
+    return connection
 
 
 def assert_refused(group, tls, cause):

@@ -84,7 +84,8 @@ def test_accounts_certificates_secrets_and_contexts_may_be_in_utf16(tmp_path):
         shell.run(f"{status} --credentials-file {both}")
         with secret.open("rb") as piped:
             line = f"{status} --access-key boss --secret-key-file -"
-            subprocess.run([e2e.binary(), *line.split()], env={}, stdin=piped, timeout=SOON, check=True)
+            done = subprocess.run([e2e.binary(), *line.split()], env={}, stdin=piped, timeout=SOON, capture_output=True)
+        assert done.returncode == 1 and b"UTF-16" in done.stderr, "standard input must be UTF-8"
         shell.run(f"context set one -n {brokers.name_server()} --access-key boss --secret-key-file {secret}")
         resave(*(tmp_path / ".config/raftmq").iterdir())
         shell.run(f"{status} --context one")

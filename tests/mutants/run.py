@@ -172,7 +172,7 @@ def layer_test(first, *others):
 PARTS = ("auth", "frontend", "host", "namesrv", "operator", "remoting", "replica", "service", "state", "store", "tls")
 CHECKS = {
     **{name: cargo_test(f"raftmq-{name}") for name in PARTS},
-    "frontend": layer_test("admin", "frontend", "server", "shared"),
+    "frontend": layer_test("remoting-admin", "http", "remoting-clients", "peers"),
     "service": layer_test("catalog", "consume", "groups", "maintenance", "monitoring", "node", "produce"),
     "broker": cargo_test("raftmq"),
     "cases": cargo_test("raftmq-tests", "--test", "cases", "--profile", "dev"),
