@@ -9,7 +9,6 @@ import struct
 import pytest
 
 import cluster as e2e
-import log_files
 import configured
 import log_files
 import remoting
