@@ -205,7 +205,6 @@ impl Consensus {
             heard: heard.clone(),
             log: Arc::clone(&log),
             checkpoints: Arc::clone(&parts.checkpoints),
-            pulls: Arc::clone(&parts.machine.long_poll),
             machine: Arc::clone(&parts.machine),
             room: parts.room,
             metrics: Arc::clone(&parts.metrics),

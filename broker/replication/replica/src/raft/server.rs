@@ -41,7 +41,6 @@ use crate::{
     checkpoint::Checkpoints,
     config::GroupFormation,
     disk_guard::{RoomLimits, room},
-    long_poll::LongPoll,
     machine::Machine,
     metrics::Metrics,
     net::{Accepted, Listener},
@@ -80,7 +79,6 @@ pub(crate) struct RaftServer {
     pub heard: Pulse,
     pub log: Arc<CommitLog>,
     pub checkpoints: Arc<Checkpoints>,
-    pub pulls: Arc<LongPoll>,
     pub machine: Arc<Machine>,
     pub room: RoomLimits,
     pub metrics: Arc<Metrics>,
@@ -268,7 +266,7 @@ impl RaftServer {
     /// Whether this node wants to hear of each commit at once. A slave does, since it serves consumers when its master has
     /// gone. So does a node at which a pull waits, or did at `last`: a consumer that was just answered is about to return.
     fn is_watched(&self, last: &mut Option<Instant>) -> bool {
-        if self.pulls.parked() > 0 {
+        if self.machine.long_poll.parked() > 0 {
             *last = Some(Instant::now());
         }
         last.is_some_and(|last| last.elapsed() < PULL_RETURNS_WITHIN)
