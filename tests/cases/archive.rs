@@ -383,6 +383,26 @@ fn a_group_and_its_copy_with_the_same_url_end_up_in_timelines_of_their_own() {
 }
 
 #[test]
+fn a_group_leaves_a_timeline_in_which_its_copy_has_left_slices_and_no_mark() {
+    let mut group = Group::new(2);
+    let shared = group.catch_up();
+    group.wait(2 * MARKED_MS);
+    let slices = group.bucket.keys("/log/").len();
+    group.bucket.hold("/mark_");
+    let mut copy = group.beside(SETTINGS, &group.cluster.nodes, (u64::MAX, group.sent));
+    copy.send(20);
+    copy.wait(2 * INTERVAL_MS);
+    assert!(group.bucket.keys("/log/").len() > slices && group.timelines() == 1);
+    group.bucket.let_pass("/mark_");
+    group.send(1);
+    group.wait(2 * MARKED_MS);
+    let id = group.catch_up();
+    assert_ne!(id, shared);
+    passes(promises::verify(&group.bucket, &group.outline(&id)));
+    passes(group.restore(&id, Goal::End));
+}
+
+#[test]
 fn a_group_whose_objects_are_deleted_uploads_its_log_again() {
     let parts = [
         "/log/",

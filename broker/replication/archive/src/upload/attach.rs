@@ -90,6 +90,13 @@ impl Archiver {
         .await
     }
 
+    /// As the leader, whether the newest slices of a timeline include one of another log.
+    pub(super) async fn has_foreign_slice(&self, outline: &Outline) -> Result<bool, ArchiveError> {
+        let (log, applied) = (Arc::clone(self.machine.log()), self.applied());
+        let tips = outline.tips.clone();
+        blocking(move || Ok(fit(&log, &tips, applied, true)? == Fit::Differs)).await
+    }
+
     /// Returns the timeline of this group, if it has one.
     pub(super) async fn look(&self) -> Result<Option<Outline>, ArchiveError> {
         match self.formation() {

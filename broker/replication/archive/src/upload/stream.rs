@@ -338,12 +338,19 @@ impl Stream<'_> {
         Ok(())
     }
 
-    /// Writes a mark at the head. Returns false instead if somebody else has written or deleted marks.
+    /// Writes a mark at the head. Returns false instead if somebody else has written or deleted marks, or has written slices of
+    /// another log. A copy of the group may do that and leave before its first mark, and readers would follow its slices.
     async fn mark(&mut self) -> Result<bool, ArchiveError> {
         let (archiver, id) = (self.archiver, self.id().to_owned());
-        let listed = archiver.archive.meta(self.outline.timeline.clone()).await?;
-        let own = &self.outline.marks;
-        if listed.marks.last() != own.last() || listed.marks.iter().any(|mark| !own.contains(mark))
+        let (timeline, own) = (self.outline.timeline.clone(), &self.outline.marks);
+        // Two logs can part only where this one has grown, so an idle group saves the listing of its slices.
+        let listed = match own.iter().all(|mark| mark.at == self.head.at) {
+            true => archiver.archive.meta(timeline).await?,
+            false => archiver.archive.outline(timeline).await?,
+        };
+        if listed.marks.last() != own.last()
+            || listed.marks.iter().any(|mark| !own.contains(mark))
+            || archiver.has_foreign_slice(&listed).await?
         {
             return Ok(false);
         }
