@@ -175,6 +175,7 @@ impl LaneService {
         }
         // What the canary has committed is not handed over.
         self.commits.flush(node).await;
+        self.hear_of_members(&lane).await;
         let (began, backlog) = (Instant::now(), self.backlog(&lane).await?);
         let mut filters = BaseFilters::new(self, &lane);
         (handed.has_more, handed.pending) =
@@ -198,6 +199,13 @@ impl LaneService {
             asked.record_change(&format!("{count} messages of Group:{}", lane.group));
         }
         Ok(handed)
+    }
+
+    /// Asks the other brokers for their filters, unless a member of the base is here. One may just have reached them.
+    pub(super) async fn hear_of_members(&self, lane: &Lane) {
+        if !self.clients.sessions().has_consumers(&lane.base) {
+            self.clients.exchange_filters().await;
+        }
     }
 
     /// Hands over the next messages of a queue. Returns whether to go on there.

@@ -56,7 +56,7 @@ impl LaneService {
         let is_shown = |lane: &str| {
             asked.lane.is_none_or(|only| only == lane) && asked.caller().may(to_see(lane))
         };
-        let (mut list, deadline) = (LaneList::default(), Instant::now() + READ_TIME);
+        let mut list = LaneList::default();
         let mut recorded = {
             let state = self.node.machine.state();
             for group in state
@@ -74,6 +74,10 @@ impl LaneService {
         list.lanes.retain(|one| is_shown(&one.lane));
         list.ended.retain(|lane| is_shown(lane));
         recorded.retain(|lane| is_shown(&lane.group));
+        if let [lane] = &recorded[..] {
+            self.hear_of_members(lane).await;
+        }
+        let deadline = Instant::now() + READ_TIME;
         for lane in recorded {
             list.lanes.push(self.status(&lane, deadline).await?);
         }

@@ -126,7 +126,7 @@ impl ClientService {
     }
 
     /// Brings the filters of the other brokers up to date, as far as they answer.
-    pub(crate) async fn exchange_filters(&self) {
+    pub async fn exchange_filters(&self) {
         if self.node.machine.level() < LEVEL_SKIPS {
             return;
         }
