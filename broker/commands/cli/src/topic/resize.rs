@@ -81,6 +81,29 @@ impl ResizeArgs {
     }
 }
 
+/// Returns how far a resize has come. A broker name refuses sends until it has learnt of the end, so each that has queues is
+/// asked for that. One that does not answer takes no sends anyway.
+async fn progress(
+    context: &mut Context,
+    members: &[String],
+    topic: &str,
+) -> Result<ResizeStatus, CliError> {
+    let first = status(context, members, topic).await?;
+    let names = first
+        .queues
+        .keys()
+        .filter(|_| first.phase == ResizeStatus::DONE);
+    for name in Vec::from_iter(names.cloned()) {
+        match status(context, &[name], topic).await {
+            Ok(other) if other.phase != ResizeStatus::DONE && other.wanted == first.wanted => {
+                return Ok(other);
+            }
+            _ => {}
+        }
+    }
+    Ok(first)
+}
+
 /// Asks the first of these broker names that answers.
 async fn status(
     context: &mut Context,
@@ -127,7 +150,7 @@ pub(super) async fn run(args: &ResizeArgs) -> Result<(), CliError> {
             .into_iter()
             .chain(others.into_iter().filter(|name| *name != entry)),
     );
-    let mut now = status(&mut context, &members, topic).await?;
+    let mut now = progress(&mut context, &members, topic).await?;
     let (wanted, mut told) = (now.wanted.clone(), String::new());
     let mut hint_at = Some(Instant::now() + HINT_AFTER);
     while now.phase != ResizeStatus::DONE && !args.no_wait {
@@ -150,7 +173,7 @@ pub(super) async fn run(args: &ResizeArgs) -> Result<(), CliError> {
             told = line;
         }
         tokio::time::sleep(POLL).await;
-        now = status(&mut context, &members, topic).await?;
+        now = progress(&mut context, &members, topic).await?;
     }
     context.print(&now)?;
     match now.wanted == wanted {
