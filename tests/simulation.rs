@@ -1,5 +1,5 @@
 //! Whole clusters in simulated time; `sim/trial.rs` has the course of a run. A seed decides
-//! everything; the first one runs twice and must produce the same network traffic.
+//! everything; the first one runs twice and must produce the same network traffic, unless `RAFTMQ_SIM_REPEAT=0`.
 //!
 //! `RAFTMQ_SIM_SEEDS` sets the number of seeds, `RAFTMQ_SIM_SEED` the first one, `RAFTMQ_SIM_SECONDS`
 //! how long each has faults, in simulated time, `RAFTMQ_SIM_JOBS` how many run in parallel. With
@@ -10,7 +10,7 @@
 //!     RAFTMQ_SIM_SEEDS=200 RAFTMQ_SIM_SECONDS=1800 cargo run -p raftmq-tests --bin simulation
 //!
 //! Each seed has its own process, because libraries have global counters, and gets its random numbers
-//! from [`getrandom`] here. `RAFTMQ_SIM_LOG=raftmq=debug` prints the log of the brokers.
+//! from `sim/hash_keys.rs`. `RAFTMQ_SIM_LOG=raftmq=debug` prints the log of the brokers.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,11 +20,11 @@
 
 #[path = "sim/counting.rs"]
 mod counting;
+#[path = "sim/hash_keys.rs"]
+mod hash_keys;
 
 use std::{
-    cell::Cell,
     collections::BTreeMap,
-    ffi::{c_uint, c_void},
     process::{Command, ExitCode, Stdio},
     sync::{
         Mutex,
@@ -38,9 +38,7 @@ use raftmq_tests::sim::{
     backlogs,
     classes::Classes,
     cluster::{STEP_MS, STEPS},
-    delivery, expiry, lanes, positions,
-    random::Random,
-    receipts, releases, retention,
+    delivery, expiry, lanes, positions, receipts, releases, retention,
     trial::{Plan, Report, run},
 };
 
@@ -48,29 +46,6 @@ use raftmq_tests::sim::{
 const CHILD: &str = "RAFTMQ_SIM_CHILD";
 /// Real time without a step after which a life hangs. The checks at its end take seconds.
 const HANGS_AFTER: Duration = Duration::from_secs(180);
-/// Tests beside the lives: that a seed repeats itself, and that there was load.
-const CHECKS_OF_ALL: u64 = 2;
-
-thread_local! {
-    static CHANCE: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Replaces the C library's function, so that the hash keys of the standard library, and what
-/// tokio derives from them, depend only on the seed.
-///
-/// # Safety
-/// `buffer` must be valid for writes of `length` bytes.
-#[allow(unsafe_code, reason = "it takes the place of a C function")]
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, _flags: c_uint) -> isize {
-    let mut random = Random::new(CHANCE.get());
-    for at in 0..length {
-        // SAFETY: the caller owns `length` bytes at `buffer`.
-        unsafe { buffer.cast::<u8>().add(at).write(random.number() as u8) };
-    }
-    CHANCE.set(random.number());
-    length as isize
-}
 
 fn setting(name: &str, default: u64) -> u64 {
     let given = std::env::var(name).ok();
@@ -121,9 +96,11 @@ fn main() -> ExitCode {
     let jobs = setting("RAFTMQ_SIM_JOBS", 2);
     let begin = Instant::now();
     // As cargo's tests say it. What is announced and never reported counts as failed in `tests/run`.
-    println!("running {} tests", seeds + 1 + CHECKS_OF_ALL);
-    // The first seed runs twice.
-    let next = AtomicU64::new(0);
+    // A repetition is a life and a comparison. The last test is that there was load.
+    let repeats = setting("RAFTMQ_SIM_REPEAT", 1).min(1);
+    println!("running {} tests", seeds + 2 * repeats + 1);
+    // Number 0 repeats the first seed.
+    let next = AtomicU64::new(1 - repeats);
     let results = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
         for _ in 0..jobs {
@@ -174,7 +151,7 @@ fn live(seed: u64, seconds: u64) -> ExitCode {
     let begin = Instant::now();
     // On its own thread, whose hash keys have not been drawn yet, so that logging changes nothing.
     let life = std::thread::spawn(move || {
-        CHANCE.set(seed);
+        hash_keys::SEED.set(seed);
         let (run, _) = kind_of_life();
         run(Plan {
             seed,
@@ -273,10 +250,13 @@ fn tell(results: &BTreeMap<u64, Vec<String>>, took: Duration) -> ExitCode {
         let trace = lines.iter().find(|line| line.starts_with("trace "))?;
         Some((trace, value(lines, "turn_bytes ")))
     };
-    let same = trace(0).is_some() && trace(0) == trace(1);
-    let state = if same { "ok" } else { "FAILED" };
-    println!("test an equal seed runs equally ... {state}");
-    failed += u64::from(!same);
+    let repeats = results.contains_key(&0);
+    if repeats {
+        let same = trace(0).is_some() && trace(0) == trace(1);
+        let state = if same { "ok" } else { "FAILED" };
+        println!("test an equal seed runs equally ... {state}");
+        failed += u64::from(!same);
+    }
     // Without load no promise can be broken.
     let is_loaded = sums["acknowledged"] > 0;
     let state = if is_loaded { "ok" } else { "FAILED" };
@@ -292,7 +272,7 @@ fn tell(results: &BTreeMap<u64, Vec<String>>, took: Duration) -> ExitCode {
         took.as_secs_f64(),
         simulated.as_secs_f64() / took.as_secs_f64(),
     );
-    let passed = results.len() as u64 + CHECKS_OF_ALL - failed;
+    let passed = results.len() as u64 + u64::from(repeats) + 1 - failed;
     let state = if failed == 0 { "ok" } else { "FAILED" };
     println!("test result: {state}. {passed} passed; {failed} failed");
     if failed == 0 {

@@ -9,6 +9,8 @@
 mod archive;
 mod clocks;
 mod hand_over;
+#[path = "../sim/hash_keys.rs"]
+mod hash_keys;
 mod last_copies;
 mod leaders;
 mod lost_ends;
