@@ -15,7 +15,7 @@ import remoting
 from delivery import Client
 from stories import RESET, Story
 
-pytestmark = [pytest.mark.compat, pytest.mark.timeout(0)]
+pytestmark = pytest.mark.timeout(0)
 
 UPDATE_CONFIG, DELETE_EXPIRED = 25, 329
 FIRST_SEED = int(os.environ.get("RAFTMQ_STORY_SEED", "1"))
@@ -63,6 +63,8 @@ def tell_all(broker, name_server, folder):
     return stories
 
 
+@pytest.mark.release
+@pytest.mark.beside_java
 def test_a_group_gets_what_rocketmq_delivers_and_more_only_if_it_is_owed(tmp_path):
     with (
         rocketmq(tmp_path) as java_servers,
@@ -81,6 +83,7 @@ def test_a_group_gets_what_rocketmq_delivers_and_more_only_if_it_is_owed(tmp_pat
     assert both and not faults, "\n".join(faults)
 
 
+@pytest.mark.compat
 def test_a_reset_outlives_a_killed_leader_and_a_restart_of_all_brokers(tmp_path):
     kinds = [("client55", "push"), ("client55", "subscribe"), ("go-2.1.2", "push")]
     sent = {str(number) for number in range(10)}

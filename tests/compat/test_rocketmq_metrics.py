@@ -13,7 +13,7 @@ import remoting
 from delivery import POP, decode, queue
 from java_import_sites import eventually
 
-pytestmark = pytest.mark.compat
+pytestmark = [pytest.mark.release, pytest.mark.beside_java]
 
 SETTINGS = {"metricsExporterType": "PROM", "brokerClusterName": "DefaultCluster", "brokerName": "broker-a"}
 SETTINGS["metricsLabel"] = "zone:east,team:shop"

@@ -71,13 +71,7 @@ E2E = [
 
 COMPAT = [
     "java_import.py 5.5",
-    "java_import_cut_over.py",
-    "java_differential.py --only '^(?!commit a transaction)'",
-    # Most variants of this case wait to see that nothing is committed.
-    "java_differential.py --only '^commit a transaction'",
-    "java_mixed.py",
     "java_failover.py 1 --through-followers 1 --spread 0",
-    "command_line.py --java",
     "clients.py",
     # It takes the documented ports, which `raftmq local` would choose too.
     alone("classic.py"),
@@ -86,6 +80,12 @@ COMPAT = [
 RELEASE_JAVA = [
     # Some examples need RocketMQ's default port, which the documents use too.
     alone("java_examples.py"),
+    "java_import_cut_over.py",
+    "java_differential.py --only '^(?!commit a transaction)'",
+    # Most variants of this case wait to see that nothing is committed.
+    "java_differential.py --only '^commit a transaction'",
+    "java_mixed.py",
+    "command_line.py --java",
     "java_failover.py 3 --client client49 --spread 3",
     "java_promote.py",
     "java_tools.py",

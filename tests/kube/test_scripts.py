@@ -16,11 +16,11 @@ pytestmark = pytest.mark.timeout(0)
 BED = [
     pytest.param("rights_test.py", marks=pytest.mark.operator),
     pytest.param("invalid.py", marks=pytest.mark.operator),
-    pytest.param("changes.py", marks=pytest.mark.operator),
     pytest.param("lifecycle.py", marks=pytest.mark.operator),
     pytest.param("certificates_and_modes.py", marks=pytest.mark.operator),
     pytest.param("moves.py single", marks=pytest.mark.operator),
     pytest.param("backup.py disaster", marks=pytest.mark.operator),
+    "changes.py",
     "moves.py class slaves full killed",
     "dead_node.py",
     "recipes.py",
