@@ -79,9 +79,7 @@ fn first_owed(state: &State, topic: &str, queue_id: u32) -> u64 {
     let kept = found
         .queue(queue_id)
         .and_then(|queue| state.kept.get(queue.number));
-    let is_promised = Retention::of(topic, &found.config.attributes)
-        .time_ms
-        .is_some();
+    let is_promised = Retention::of(&found.config.attributes).time_ms.is_some();
     let groups = state.offsets.groups_of_topic(topic);
     let offsets = groups.map(|group| state.consumer_offset(group, topic, queue_id).unwrap_or(0));
     let next = match topic {
@@ -179,7 +177,7 @@ impl Purges {
         let committed = &self.committed.0;
         for topic in committed.topics.iter() {
             let name = topic.config.topic_name.as_str();
-            let life_ms = Retention::of(name, &topic.config.attributes).time_ms;
+            let life_ms = Retention::of(&topic.config.attributes).time_ms;
             let is_needed = |message: &&Message| {
                 let age_ms = ledger.now_ms - message.at_ms + CLOCK_LEEWAY_MS;
                 life_ms.is_none_or(|life_ms| age_ms < life_ms)

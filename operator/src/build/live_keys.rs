@@ -2,7 +2,7 @@
 //! keys are read at startup, so changing one of them rolls the pods.
 
 /// Sorted. Does not include keys that the operator sets itself.
-const LIVE_KEYS: [&str; 79] = [
+const LIVE_KEYS: [&str; 80] = [
     "accessMessageInMemoryMaxRatio",
     "allowRecallWhenBrokerNotWriteable",
     "autoCreateSubscriptionGroup",
@@ -81,6 +81,7 @@ const LIVE_KEYS: [&str; 79] = [
     "transactionCheckInterval",
     "transactionCheckMax",
     "transactionTimeOut",
+    "unreadRetention",
     "useServerSideResetOffset",
 ];
 

@@ -139,8 +139,8 @@ pub(crate) struct RaftClusterSpec {
     #[serde(default)]
     pub(crate) mode: Mode,
 
-    /// When a master acknowledges a message, in mode `MasterSlave`. `Sync`, the default: once a slave has it too, as
-    /// long as one is in sync, like RocketMQ's SYNC_MASTER; `inSyncReplicas` in `config` asks for more. `Async`: once
+    /// When a master acknowledges a message, in mode `MasterSlave`. `Sync`, the default: once a slave has it too,
+    /// unless the master has none, like RocketMQ's SYNC_MASTER; `inSyncReplicas` in `config` asks for more. `Async`: once
     /// the master has it, like ASYNC_MASTER. A change does not restart brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replication: Option<Replication>,

@@ -16,7 +16,7 @@ pub(crate) enum Mode {
 /// When a master acknowledges a message.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Replication {
-    /// Once a slave has it too, as long as one is in sync: RocketMQ's `SYNC_MASTER`.
+    /// Once a slave has it too, unless the master has none: RocketMQ's `SYNC_MASTER`.
     Sync,
     /// Once the master has it: RocketMQ's `ASYNC_MASTER`.
     Async,

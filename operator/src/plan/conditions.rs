@@ -13,21 +13,28 @@
 //! | Archiving | the archive of every group keeps up; absent without `spec.backup`, and no part of Ready |
 //! | Restored | the groups were formed from the archive; absent without `spec.restoreFrom`, and no part of Ready |
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::{
+    apimachinery::pkg::apis::meta::v1::{Condition, Time},
+    jiff::Timestamp,
+};
 
-use crate::cache::Gap;
-use crate::validate::{Invalid, ValidCluster};
-
-use super::findings::NOT_READY;
-use super::group::{Assessment, Finding};
-use super::hibernation::HIBERNATED;
-use super::objects::Taken;
-use super::problems::{Problems, SIGN_IN_REFUSED};
-use super::roll::ROLLING;
-use super::security::Security;
-use super::spread::SPREAD;
-use super::{additions, archive, restore};
+use super::{
+    additions, archive,
+    findings::NOT_READY,
+    group::{Assessment, Finding},
+    hibernation::HIBERNATED,
+    objects::Taken,
+    problems::{Problems, SIGN_IN_REFUSED},
+    restore,
+    roll::ROLLING,
+    security::Security,
+    spread::SPREAD,
+};
+use crate::{
+    cache::Gap,
+    crd::{Mode, Replication},
+    validate::{Invalid, ValidCluster},
+};
 
 /// Longest message, well below the API server's limit of 32 KiB to stay readable. Unit: bytes.
 const MESSAGE_BYTES_MAX: usize = 2048;
@@ -225,7 +232,7 @@ pub(super) fn judge(cluster: &ValidCluster, found: &Found<'_>) -> Verdicts {
     let degraded =
         from_causes("Degraded", ConditionStatus::True, &trouble).unwrap_or_else(|| healthy(groups));
     // What keeps the cluster from being ready, the cause before the effect.
-    let config = config_applied(found);
+    let config = config_applied(cluster, found);
     // A refused write is already listed there.
     let is_new = config.truth != ConditionStatus::True && config.reason != "WriteRefused";
     let not_applied = is_new.then(|| Cause {
@@ -420,7 +427,20 @@ fn write_refused(message: &str) -> Finding {
     }
 }
 
-fn config_applied(found: &Found<'_>) -> Verdict {
+const WITHOUT_SLAVE: &str = ". While the only slave restarts, sends end with SLAVE_NOT_AVAILABLE or are refused; with replicas: 3 none fails";
+
+/// Whether no send succeeds while one pod restarts.
+fn needs_its_only_slave(cluster: &ValidCluster) -> bool {
+    let spec = &cluster.spec;
+    let is_set = |key: &str, value: &str| spec.config.get(key).is_some_and(|given| given == value);
+    let is_waived = is_set("inSyncReplicas", "1") || is_set("enableAutoInSyncReplicas", "true");
+    spec.mode == Mode::MasterSlave
+        && spec.replicas == 2
+        && spec.replication != Some(Replication::Async)
+        && !is_waived
+}
+
+fn config_applied(cluster: &ValidCluster, found: &Found<'_>) -> Verdict {
     if found.is_held {
         let message = "spec.paused is true: the newest specification is applied once it is false";
         return verdict("ConfigApplied", ConditionStatus::False, "Paused", message);
@@ -470,8 +490,13 @@ fn config_applied(found: &Found<'_>) -> Verdict {
         );
     }
     let message = format!(
-        "{} run with an older specification and are updated one after the other",
-        pods.join(", ")
+        "{} run with an older specification and are updated one after the other{}",
+        pods.join(", "),
+        if needs_its_only_slave(cluster) {
+            WITHOUT_SLAVE
+        } else {
+            ""
+        }
     );
     verdict("ConfigApplied", ConditionStatus::False, ROLLING, message)
 }

@@ -53,7 +53,7 @@ const EQUAL_IN_A_GROUP: [&str; 3] = [
 ];
 
 /// Beside those, the keys with which another leader would keep other messages, or serve other clients.
-const AGREED: [&str; 9] = [
+const AGREED: [&str; 10] = [
     "aclEnable",
     "archiveRetentionHours",
     "archiveUrl",
@@ -63,6 +63,7 @@ const AGREED: [&str; 9] = [
     "fileReservedTime",
     "messageDelayLevel",
     "namesrvAddr",
+    "unreadRetention",
 ];
 
 /// Only whether a member has this key counts, since its file may lie elsewhere on each machine.

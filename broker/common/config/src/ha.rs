@@ -68,7 +68,7 @@ impl Default for HaConfig {
 
 /// How many brokers a message must reach before `SYNC_MASTER` acknowledges it.
 ///
-/// When the file does not set a number, a send waits for one slave while one is in sync, as the
+/// When the file does not set a number, a send needs one slave if the master has any, as the
 /// name of the role promises. RocketMQ 5 waits for none then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InSyncRule {
@@ -76,6 +76,8 @@ pub struct InSyncRule {
     pub wanted: u32,
     /// Brokers that must be in sync: with fewer, no message is stored.
     pub least: u32,
+    /// Whether a message that is stored without a slave is no success, unless the master has no slaves at all.
+    pub needs_slave: bool,
 }
 
 /// `inSyncReplicas` when the file does not set it.
@@ -151,7 +153,12 @@ impl HaConfig {
             true => self.min_in_sync_replicas.min(wanted),
             false => wanted,
         };
-        (wanted > 1).then_some(InSyncRule { wanted, least })
+        let needs_slave = self.auto_in_sync_replicas.is_none();
+        (wanted > 1).then_some(InSyncRule {
+            wanted,
+            least,
+            needs_slave,
+        })
     }
 
     /// Resets keys that have no effect in the role of this broker, with a warning.

@@ -254,6 +254,7 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
             retention.clean_forcibly_ratio
         ),
         live!("cleanFileForciblyEnable", retention.clean_forcibly),
+        live!("unreadRetention", retention.unread),
         row!("archiveUrl", archive.location.url),
         row!("archiveCredentialsPath", archive.location.credentials_path),
         row!("archiveEncryptionKeyPath", archive.location.key_path),

@@ -12,7 +12,7 @@ use super::{
 /// Keys that decide where messages are, which brokers have them, how long they are kept, and who can reach them.
 const CRITICAL: &str = "storePathRootDir storePathCommitLog kvConfigPath brokerClusterName brokerName brokerRole
     namesrvAddr enableDLegerCommitLog dLegerGroup dLegerPeers dLegerSelfId raftFormGroup raftFeatureLevelMax
-    enableControllerMode inSyncReplicas minInSyncReplicas fileReservedTime cleanFileForciblyEnable
+    enableControllerMode inSyncReplicas minInSyncReplicas fileReservedTime cleanFileForciblyEnable unreadRetention
     aclEnable authenticationEnabled authorizationEnabled useTLS brokerPermission configBlackList
     plainAclPath innerClientCredentialsPath metricsAuthenticationEnabled
     raftTlsMode raftTlsCertPath raftTlsKeyPath raftTlsTrustCertPath

@@ -45,6 +45,7 @@ mod registration;
 mod source;
 mod tls;
 mod tls_sources;
+mod unread_retention;
 mod waiting;
 
 pub use archive::{ArchiveConfig, ArchiveLocation, Hours, RestoreConfig, url_problem};

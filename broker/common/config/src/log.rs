@@ -1,6 +1,7 @@
 //! Settings of the log: how it is written, and how long it keeps messages.
 
 use super::Report;
+use super::unread_retention::UnreadRetention;
 
 /// When a send is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,8 +71,10 @@ pub struct RetentionConfig {
     pub warning_ratio: u8,
     /// The two ratios above as configured, before a lower one raised them.
     ratios_given: (u8, u8),
-    /// `cleanFileForciblyEnable`: whether unexpired segments may be deleted at all.
+    /// `cleanFileForciblyEnable`: whether consumed messages may be deleted before they expire.
     pub clean_forcibly: bool,
+    /// `unreadRetention` (own key): the `retention.unread` of consumer groups that have none.
+    pub unread: UnreadRetention,
 }
 
 impl Default for RetentionConfig {
@@ -85,6 +88,7 @@ impl Default for RetentionConfig {
             warning_ratio,
             ratios_given: (clean_forcibly_ratio, warning_ratio),
             clean_forcibly: true,
+            unread: UnreadRetention::default(),
         }
     }
 }

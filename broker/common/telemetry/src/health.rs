@@ -6,6 +6,7 @@
 //! ```
 //! Everything here is plain data, and [`judge`] is a pure function. It needs no leader and no catalog.
 
+mod backlogs;
 mod entrances;
 mod finding;
 mod groups;
@@ -19,6 +20,7 @@ mod vitals;
 use std::borrow::Borrow;
 
 pub use self::{
+    backlogs::{BacklogKind, BacklogTrouble},
     entrances::Entrance,
     finding::{Cause, Finding, Scope, Verdict},
     groups::GroupTrouble,

@@ -277,6 +277,20 @@ impl Metrics {
         }
     }
 
+    /// Records the backlogs that fill the disks.
+    pub fn set_backlogs(&self, troubles: &[crate::health::BacklogTrouble]) {
+        let _guard = self.scrape.lock();
+        let (bytes, left) = (&self.health.backlog_bytes, &self.health.backlog_left);
+        bytes.reset();
+        left.reset();
+        for one in troubles {
+            let labels = [&one.group, &one.topic];
+            bytes.with_label_values(&labels).set(gauge_value(one.bytes));
+            left.with_label_values(&labels)
+                .set(gauge_value(one.seconds_left));
+        }
+    }
+
     /// Records the transactions that hang.
     pub fn set_hanging_transactions(&self, troubles: &[crate::health::TransactionTrouble]) {
         let _guard = self.scrape.lock();

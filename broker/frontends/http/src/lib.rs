@@ -41,7 +41,7 @@ use raftmq_api::admin::{
 };
 use raftmq_host::{log_output, net::Listener, process::blocking, usage};
 use raftmq_telemetry::{
-    health::{Finding, GroupTrouble},
+    health::{BacklogTrouble, Finding, GroupTrouble},
     metrics::{Metrics, ProcessReading},
     problem::Problem,
     status::{ArchiveStatus, RaftRole, RaftStatus},
@@ -236,6 +236,8 @@ struct StatusAnswer<'a> {
     group_troubles: Option<Vec<GroupTrouble>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     group_notes: Vec<GroupTrouble>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    backlog_troubles: Vec<BacklogTrouble>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_master: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -256,6 +258,7 @@ async fn show_status(Extension(admin): Extension<Arc<Admin>>) -> Response {
         findings: vitals.findings,
         group_troubles: vitals.group_troubles,
         group_notes: vitals.group_notes,
+        backlog_troubles: vitals.backlog_troubles,
         has_master: vitals.has_master,
         security: admin.security().as_ref().map(security::to_json),
         archive: admin.archive(),

@@ -65,7 +65,12 @@ pub fn after_unknown_outcome(
         ResponseCode::SERVICE_NOT_AVAILABLE,
     ];
     let code = ResponseCode(response.code);
-    let is_stored = [ResponseCode::SUCCESS, ResponseCode::FLUSH_SLAVE_TIMEOUT].contains(&code);
+    let is_stored = [
+        ResponseCode::SUCCESS,
+        ResponseCode::FLUSH_SLAVE_TIMEOUT,
+        ResponseCode::SLAVE_NOT_AVAILABLE,
+    ]
+    .contains(&code);
     if !failures.contains(&code) && (is_stored || !request.is_send()) {
         return response;
     }

@@ -7,6 +7,8 @@
 //!
 //! - messages need free space: preallocated space alone is not enough. They also leave the headroom, in which retention
 //!   copies what is still needed of old segments,
+//! - the messages with which consumers make progress, such as retries and due timers, go on above the watermark. They leave
+//!   the reserve, in which one segment can be copied,
 //! - offsets and metadata may use preallocated space, down to a remainder, without which a node does not take over from
 //!   a leader,
 //! - a follower writes the leader's entries into it, down to a smaller remainder,
@@ -30,6 +32,8 @@ const FOLLOWER_ROOM: u64 = 1 << 20;
 /// Room for Raft's own entries, below which a node does not stand for election. A new leader writes
 /// about 100 bytes.
 const ELECTION_ROOM: u64 = 64 << 10;
+/// The rest of each file system is reserve too, because the consume queue may be on another one than the log.
+const RESERVE_USED_PERCENT: u8 = 98;
 /// With small segments less is preallocated: a segment and its successor. The room required is at
 /// most this fraction of a segment (1/2).
 const SEGMENT_PART: u64 = 2;
@@ -115,6 +119,17 @@ impl DiskGuard {
         !self.above.load(Ordering::Relaxed)
             && log.space().available_bytes() >= wanted.max(at_watermark)
             && room(log) >= wanted + log.space().headroom()
+    }
+
+    /// Returns the free space that the messages of consumers leave above the watermark. Unit: bytes.
+    pub fn reserve(&self, log: &CommitLog) -> u64 {
+        self.limits.message_space + log.space().headroom().max(log.config().segment_bytes)
+    }
+
+    /// Returns whether `bytes` more would leave the reserve.
+    pub fn is_above_reserve(&self, log: &CommitLog, bytes: usize) -> bool {
+        self.used_percent() <= RESERVE_USED_PERCENT
+            && log.space().available_bytes() >= self.reserve(log) + bytes as u64
     }
 
     /// Returns how many bytes of messages fit before a headroom of this size stops them.

@@ -242,6 +242,7 @@ impl Services {
             Arc::clone(&node),
             Arc::clone(&archive),
             timers.upcoming(),
+            Arc::clone(&sessions),
             Arc::clone(&clean_asked),
         );
 

@@ -70,6 +70,7 @@ impl MonitoringService {
         if node.serving_term() == Some(seen.term) {
             vitals.group_troubles = seen.groups;
             vitals.transaction_troubles = seen.transactions;
+            vitals.backlog_troubles = node.backlogs.troubles();
             if let Some(troubles) = &mut vitals.group_troubles {
                 vitals.group_notes = troubles.extract_if(.., |one| one.is_note()).collect();
             }
@@ -163,6 +164,10 @@ impl MonitoringService {
         let (severity, effect) = match in_sync {
             _ if in_sync >= rule.wanted => return None,
             _ if in_sync < rule.least => (Verdict::Critical, "refuses messages".to_owned()),
+            1 if rule.needs_slave && !self.node.other_members().is_empty() => (
+                Verdict::Degraded,
+                "answers sends with SLAVE_NOT_AVAILABLE, and refuses those of gRPC and of transactions".to_owned(),
+            ),
             1 => (
                 Verdict::Degraded,
                 "acknowledges messages with one copy".to_owned(),
@@ -223,7 +228,7 @@ impl MonitoringService {
             && !vitals.disk_full
         {
             let message = format!(
-                "the disk is at least {limit} % full, so messages may be deleted before they expire"
+                "the disk is at least {limit} % full, so consumed messages may be deleted before they expire"
             );
             findings.push(Finding::new(
                 Cause::DiskFilling,

@@ -138,7 +138,7 @@ impl MonitoringService {
         }
     }
 
-    /// Exports at most this many paused groups, and as many troubles of transactions. Only the leader has any.
+    /// Exports at most this many paused groups, and as many backlogs and troubles of transactions. Only the leader has any.
     pub(super) fn export_watched(&self, most: usize) {
         let (node, term) = (&self.node, self.node.serving_term());
         let hanging = {
@@ -147,6 +147,9 @@ impl MonitoringService {
             Vec::from_iter(seen.transactions.iter().take(most).cloned())
         };
         node.metrics.set_hanging_transactions(&hanging);
+        let mut backlogs = node.backlogs.troubles();
+        backlogs.truncate(if term.is_some() { most } else { 0 });
+        node.metrics.set_backlogs(&backlogs);
         let paused = {
             let state = node.machine.state();
             let groups = state.groups.iter().filter(|one| !one.consume_enable);

@@ -70,7 +70,7 @@ pub use crate::{
     output::{Appended, ApplyError, EntryPosition, Output, Reject, Reply},
     payload::{
         PAYLOAD_HEADER_BYTES, PayloadBuilder, changes_metadata, decode_payload, store_timestamp_of,
-        visit_records, visit_tokens,
+        visit_packed, visit_records, visit_tokens,
     },
     pop::{DuePop, PopQueue, Pops},
     pop_command::{Places, Pop, PopAck, PopChange, PopPart, PopRetry, PopTake, RetriedMessage},
@@ -203,17 +203,6 @@ impl State {
                 .find(|message| message.queue_offset == queue_offset)?
                 .due_ms,
         )
-    }
-
-    /// The number of each queue with unacknowledged popped messages, and the offset of the first one. Once for each
-    /// group.
-    pub fn popped_queues(&self) -> Vec<(u32, u64)> {
-        let queues = self.pops.queues.iter();
-        let first = queues.filter_map(|(_, topic, queue_id, taken)| {
-            let queue = self.topic(topic)?.queue(queue_id)?;
-            Some((queue.number, *taken.runs.keys().next()?))
-        });
-        first.collect()
     }
 
     /// Identifies where this log began. Random text, written by the first leader of the group, and replaced when a

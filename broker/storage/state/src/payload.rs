@@ -14,6 +14,7 @@ use crate::command_body::{
     DELIVER_HEAD_BYTES, DELIVER_TIMERS_HEAD_BYTES, END_HEAD_BYTES, PREPARE_HEAD_BYTES,
     RECORD_HEAD_BYTES, Records,
 };
+use crate::kept::{Keep, PackedMessage};
 
 /// Version of the payload format.
 pub(crate) const PAYLOAD_VERSION: u8 = 1;
@@ -135,6 +136,32 @@ pub fn visit_records<'a>(
         records_of(&command, |record| {
             visit(position_in(payload, record), record)
         })?;
+    }
+    Ok(())
+}
+
+/// Calls `visit` with the record of each message that a payload copies into a pack, and the position of its head there. That
+/// begins with the message's address, in 8 little-endian bytes.
+///
+/// # Errors
+/// If the bytes are not a payload.
+pub fn visit_packed(
+    payload: &Bytes,
+    mut visit: impl FnMut(usize, &[u8]),
+) -> Result<(), DecodeError> {
+    let mut commands = RawCommands::read(payload)?;
+    while let Some(command) = commands.next()? {
+        if matches!(command.tag, Tag::Pack)
+            && let Keep::Pack { messages, .. } = Keep::from_raw(&command, payload)?
+        {
+            for PackedMessage { record, .. } in messages.iter().filter(|one| !one.record.is_empty())
+            {
+                visit(
+                    position_in(payload, record) - PackedMessage::HEAD_BYTES,
+                    record,
+                );
+            }
+        }
     }
     Ok(())
 }

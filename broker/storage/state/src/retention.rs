@@ -17,8 +17,6 @@ pub const UNREAD: &str = "retention.unread";
 
 /// The age that no message reaches. Unit: ms.
 pub const FOREVER: u64 = u64::MAX;
-/// How long dead letters stay at least, unless their topic has a time of its own. Unit: ms.
-pub(crate) const DEAD_LETTERS_MS: u64 = 14 * 24 * HOUR_MS;
 const HOUR_MS: u64 = 3_600_000;
 /// A smaller limit is more likely a number without its unit. Unit: bytes.
 const BYTES_MIN: u64 = 1 << 10;
@@ -28,27 +26,23 @@ const BYTES_MIN: u64 = 1 << 10;
 pub struct Retention {
     pub time_ms: Option<u64>,
     pub bytes: Option<u64>,
-    /// From `reserve.time`, or because the messages are dead letters.
+    /// From `reserve.time`.
     pub at_least_ms: Option<u64>,
 }
 
 impl Retention {
     /// Reads the attributes of a topic. A value that is not valid counts as missing.
-    pub fn of(topic: &str, attributes: &BTreeMap<String, String>) -> Self {
+    pub fn of(attributes: &BTreeMap<String, String>) -> Self {
         let get = |key, parse: fn(&str) -> Option<u64>| parse(attributes.get(key)?);
-        let time_ms = get(TIME, age_ms);
-        let dead_ms = (name::is_dlq_topic(topic) && time_ms.is_none()).then_some(DEAD_LETTERS_MS);
         Self {
-            time_ms,
+            time_ms: get(TIME, age_ms),
             bytes: get(BYTES, size),
-            at_least_ms: get(RESERVE_TIME, hours_ms)
-                .filter(|ms| *ms > 0)
-                .max(dead_ms),
+            at_least_ms: get(RESERVE_TIME, hours_ms).filter(|ms| *ms > 0),
         }
     }
 }
 
-/// Returns up to which age a group keeps what it has not consumed. Unit: ms.
+/// Returns the `retention.unread` of a group, if it has one of its own. Unit: ms.
 pub fn unread_ms(group: &SubscriptionGroupConfig) -> Option<u64> {
     age_ms(group.attributes.get(UNREAD)?)
 }
@@ -94,33 +88,44 @@ fn hours_ms(text: &str) -> Option<u64> {
 }
 
 impl State {
-    /// Whether messages of a topic or lite topic may have to outlive the segments in which they were stored.
-    pub fn may_outlive_log(&self, topic: &str) -> bool {
-        let parent = lite::split(topic).map_or(topic, |(parent, _)| parent);
-        let Some(found) = self.topic(parent) else {
-            return false;
-        };
-        let retention = Retention::of(parent, &found.config.attributes);
-        retention.time_ms.or(retention.at_least_ms).is_some()
-            || (self.offsets.groups_of_topic(topic))
-                .chain(name::group_of_retry_topic(topic))
-                .any(|group| match name::is_retry_topic(topic) {
-                    true => self.unread_retries_ms(group).is_some(),
-                    false => self
-                        .group(group)
-                        .is_some_and(|group| unread_ms(group).is_some()),
-                })
+    fn retention_of(&self, topic: &str) -> Option<Retention> {
+        Some(Retention::of(&self.topic(topic)?.config.attributes))
     }
 
-    /// Returns up to which age a group keeps the retries that it has not consumed: as long as any of its topics asks for,
-    /// because its offsets have passed their originals. Unit: ms.
-    pub fn unread_retries_ms(&self, group: &str) -> Option<u64> {
-        let asked = |topic: &str| {
-            let retention = Retention::of(topic, &self.topic(topic)?.config.attributes);
-            retention.time_ms.max(retention.at_least_ms)
+    /// Whether messages of a topic or lite topic may have to outlive the segments in which they were stored. `default_ms` is
+    /// as for [`Self::unread_ms`].
+    pub fn may_outlive_log(&self, topic: &str, default_ms: Option<u64>) -> bool {
+        let parent = lite::split(topic).map_or(topic, |(parent, _)| parent);
+        let Some(retention) = self.retention_of(parent) else {
+            return false;
         };
-        let inherited = self.offsets.topics_of_group(group).filter_map(asked).max();
-        inherited.max(self.group(group).and_then(|config| unread_ms(config)))
+        retention.time_ms.or(retention.at_least_ms).is_some()
+            || name::is_dlq_topic(topic)
+            || (self.offsets.groups_of_topic(topic))
+                .chain(name::group_of_retry_topic(topic))
+                .any(|group| self.unread_ms((group, parent), default_ms).is_some())
+    }
+
+    /// Returns up to which age a group keeps what it has not consumed of a topic. Unit: ms.
+    ///
+    /// `default_ms` applies unless the group has a `retention.unread`, or the topic a `retention.time`. Retries stay at least
+    /// as long as any topic of the group asks for, because its offsets have passed their originals.
+    pub fn unread_ms(&self, (group, topic): (&str, &str), default_ms: Option<u64>) -> Option<u64> {
+        let has_time = self
+            .retention_of(topic)
+            .is_some_and(|one| one.time_ms.is_some());
+        let own = self.group(group).and_then(|config| unread_ms(config));
+        let own = own.or(default_ms.filter(|_| !has_time));
+        if !name::is_retry_topic(topic) {
+            return own;
+        }
+        let topics = self
+            .offsets
+            .topics_of_group(group)
+            .filter_map(|topic| self.retention_of(topic));
+        topics
+            .map(|one| one.time_ms.max(one.at_least_ms))
+            .fold(own, Option::max)
     }
 }
 
@@ -128,31 +133,26 @@ impl State {
 mod tests {
     use super::*;
 
-    fn of(topic: &str, attributes: &[(&str, &str)]) -> (Option<u64>, Option<u64>, Option<u64>) {
+    fn of(attributes: &[(&str, &str)]) -> (Option<u64>, Option<u64>, Option<u64>) {
         let owned = attributes
             .iter()
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let found = Retention::of(topic, &owned.collect());
+        let found = Retention::of(&owned.collect());
         (found.time_ms, found.bytes, found.at_least_ms)
     }
 
     #[test]
-    fn values_have_units_and_dead_letters_have_a_default() {
-        assert_eq!(of("T", &[]), (None, None, None));
+    fn values_have_units() {
+        assert_eq!(of(&[]), (None, None, None));
         let all = [(TIME, "36h"), (BYTES, "2Gi"), (RESERVE_TIME, "48")];
         assert_eq!(
-            of("T", &all),
+            of(&all),
             (Some(36 * HOUR_MS), Some(2 << 30), Some(48 * HOUR_MS))
         );
         assert_eq!(
-            of("T", &[(TIME, "forever"), (RESERVE_TIME, "-1")]),
+            of(&[(TIME, "forever"), (RESERVE_TIME, "-1")]),
             (Some(FOREVER), None, None)
         );
-        assert_eq!(
-            of("%DLQ%g", &[(RESERVE_TIME, "1")]).2,
-            Some(DEAD_LETTERS_MS)
-        );
-        assert_eq!(of("%DLQ%g", &[(TIME, "1h")]), (Some(HOUR_MS), None, None));
     }
 
     #[test]

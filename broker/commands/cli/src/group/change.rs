@@ -231,8 +231,8 @@ pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {
             };
             if let Some(has) = has {
                 note(&format!(
-                    "warning: group {} {has} unconsumed messages at {broker}. Those that only its former {UNREAD} has \
-                     kept are deleted from now on",
+                    "warning: group {} {has} unconsumed messages at {broker}. Those that are older than its new {UNREAD} \
+                     allows are deleted from now on",
                     args.group
                 ));
             }
@@ -262,11 +262,13 @@ async fn visible_lag(
 /// Whether a request, whose attributes are changes, shortens the time for which unconsumed messages stay.
 fn keeps_less(present: &SubscriptionGroupConfig, request: &SubscriptionGroupConfig) -> bool {
     let ages = shared::before_and_after(&present.attributes, &request.attributes, UNREAD);
-    let [before, after] = ages.map(|age| match age? {
+    // Without the attribute, the broker's `unreadRetention` applies, which may be anything.
+    let age = |age: &str| match age {
         "forever" => Some(Duration::MAX),
         age => humantime::parse_duration(age).ok(),
-    });
-    after < before
+    };
+    let [before, after] = ages;
+    before != after && after.and_then(age) < before.map_or(Some(Duration::MAX), age)
 }
 
 /// Returns the settings of a group by the names of their options.

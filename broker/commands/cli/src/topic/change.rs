@@ -640,7 +640,7 @@ async fn put(context: &mut Context, broker: &str, config: &TopicConfig) -> Resul
 pub(crate) struct TopicDeletion {
     topic: String,
     brokers: Vec<String>,
-    /// Messages that are lost.
+    /// Messages that are lost, with those that wait for their time or their transaction.
     messages: i64,
     /// Groups that consume it.
     groups: Vec<String>,
@@ -736,7 +736,9 @@ async fn look(context: &mut Context, topic: &str) -> Result<TopicDeletion, CliEr
         topic: topic.to_owned(),
         losses: is_counted.then_some(forecast.losses),
         brokers,
-        messages: messages.max(forecast.messages.cast_signed()) + on_their_way,
+        messages: messages.max(forecast.messages.cast_signed())
+            + on_their_way
+            + forecast.waiting.cast_signed(),
         groups: groups.into_iter().collect(),
         deleted: false,
     })

@@ -13,6 +13,9 @@ pub(super) struct Forecast {
     pub(super) losses: Vec<GroupLoss>,
     /// All messages of the topic, also those in queues that are not readable.
     pub(super) messages: u64,
+    /// As in [`TopicUsage`].
+    pub(super) waiting: u64,
+    waiting_unexamined: u64,
     /// How many queues must be readable for the groups to get all that they are owed.
     pub(super) read_queues_needed: u32,
     /// The broker names that do not count by group: RocketMQ, and RaftMQ before 0.5.0.
@@ -38,6 +41,8 @@ impl Forecast {
             let needed = usage.read_queues_needed.unwrap_or(0);
             all.read_queues_needed = all.read_queues_needed.max(needed);
             all.messages += usage.messages;
+            all.waiting += usage.waiting;
+            all.waiting_unexamined += usage.waiting_unexamined;
             all.add(broker, usage.losses);
         }
         Ok(all)
@@ -57,6 +62,18 @@ impl Forecast {
             let list = GroupLoss::list(&self.losses);
             note(&format!(
                 "warning: unconsumed messages of {topic} are lost: {list}"
+            ));
+        }
+        if self.waiting > 0 {
+            note(&format!(
+                "warning: delayed messages and undecided transactions that wait for {topic} are lost: {}",
+                self.waiting
+            ));
+        }
+        if self.waiting_unexamined > 0 {
+            note(&format!(
+                "warning: {} further delayed messages and undecided transactions were not examined, and may be meant for {topic} too",
+                self.waiting_unexamined
             ));
         }
         if !self.unknown.is_empty() {

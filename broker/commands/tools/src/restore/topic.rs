@@ -422,7 +422,9 @@ impl Work<'_> {
         base: Base,
         state: &State,
     ) -> Result<(), RestoreError> {
-        if base.at.physical == 0 || !state.may_outlive_log(self.topic) {
+        // The archive does not tell the broker's `unreadRetention`.
+        let unread_ms = Some(raftmq_state::retention::FOREVER);
+        if base.at.physical == 0 || !state.may_outlive_log(self.topic, unread_ms) {
             return Ok(());
         }
         let replay = Replay::open(

@@ -14,7 +14,7 @@ pub enum Verdict {
     Unknown,
     /// Clients are served, but something needs attention.
     Degraded,
-    /// A broker name stores or delivers no messages.
+    /// A broker name stores or delivers no messages, or refuses those of a topic.
     Critical,
 }
 
@@ -77,7 +77,9 @@ impl Scope {
             | "ModelsDiffer"
             | "QuotaRefusing"
             | "SubscriptionsDiffer"
-            | "TransactionsHang" => Some(Self::Applications),
+            | "TopicRefused"
+            | "TransactionsHang"
+            | "UnreadAtRisk" => Some(Self::Applications),
             "AccessAddressMissing"
             | "AccessAddressShared"
             | "AccessPortMissing"
@@ -144,6 +146,8 @@ pub enum Cause {
     LaneConflict,
     LaneForgotten,
     LaneOpen,
+    TopicRefused,
+    UnreadAtRisk,
 }
 
 impl Cause {
@@ -155,10 +159,13 @@ impl Cause {
 
     fn severity(self) -> Verdict {
         use Cause::{
-            BrokerNameDown, NoLeader, NoQuorum, NotChecked, NotFormed, NotListed, Unreachable,
+            BrokerNameDown, NoLeader, NoQuorum, NotChecked, NotFormed, NotListed, TopicRefused,
+            Unreachable,
         };
         match self {
-            BrokerNameDown | NoLeader | NoQuorum | NotFormed | NotListed => Verdict::Critical,
+            BrokerNameDown | NoLeader | NoQuorum | NotFormed | NotListed | TopicRefused => {
+                Verdict::Critical
+            }
             NotChecked | Unreachable => Verdict::Unknown,
             _ => Verdict::Degraded,
         }
@@ -199,7 +206,7 @@ impl Finding {
         }
     }
 
-    /// Ranks findings of one severity: 2 if messages are lost, 1 if some are about to be or do not reach their consumers.
+    /// Ranks findings of one severity: 2 if messages are lost, 1 if some are about to be lost or refused, or do not reach their consumers.
     pub(super) fn harm(&self) -> u8 {
         match self.reason.as_str() {
             "MessagesLost" => 2,

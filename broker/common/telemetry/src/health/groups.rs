@@ -144,7 +144,7 @@ fn finding(reason: &str, group: &str, parts: &[&GroupTrouble]) -> Finding {
         );
         (
             format!("{who} has lost {lost}{of}, the last {} ago", span(ago.unwrap_or(0))),
-            "they were deleted by retention, a purge or a full disk; send them again, or restore them from the \
+            "they were deleted by a retention or a purge; send them again, or restore them from the \
              archive. Delete the group if it is no longer used"
                 .to_owned(),
         )
@@ -197,7 +197,7 @@ fn of_lag((who, word): (&str, &str), parts: &[&GroupTrouble]) -> (String, String
         return (
             format!("{who} is paused. It is {behind}"),
             format!(
-                "resume it before its messages expire, with `raftmq group update {word} --enabled true`"
+                "resume it before its messages fill the disk, with `raftmq group update {word} --enabled true`"
             ),
         );
     }
@@ -300,7 +300,7 @@ fn of_lane(
                 topics(parts)
             ),
             format!(
-                "before they expire, start its consumers, or hand them to the base with `raftmq lane remove {word}`"
+                "start its consumers, or hand them to the base with `raftmq lane remove {word}`"
             ),
         )
     } else if is(Cause::LaneConflict) {

@@ -564,9 +564,14 @@ impl<'a> Judge<'a> {
             let Some(vitals) = &member.vitals else {
                 continue;
             };
+            // The findings about the backlogs say more.
+            let is_told = |one: &Problem| {
+                one.reason == Reason::UnreadAtRisk.name() && !vitals.backlog_troubles.is_empty()
+            };
             let problems = vitals
                 .problems
                 .iter()
+                .filter(|one| !is_told(one))
                 .map(|one| of_problem(one, vitals.has_quorum));
             for finding in problems.chain(vitals.findings.iter().cloned()) {
                 self.add_for(&member.name, finding);

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use serde::Serialize;
 
 use super::{
-    Cause, Finding, NameView, Scope, Verdict, Vitals, counted, groups,
+    Cause, Finding, NameView, Scope, Verdict, Vitals, backlogs, counted, groups,
     members::{self, Witnesses},
     quotas, transactions,
 };
@@ -158,6 +158,14 @@ impl Survey {
                     trouble.producer_group.clear();
                 }
             }
+            for trouble in &mut vitals.backlog_troubles {
+                if !shows_group(&trouble.group) {
+                    trouble.group.clear();
+                }
+                if !shows_topic(&trouble.topic) {
+                    trouble.topic.clear();
+                }
+            }
             for trouble in &mut vitals.quota_troubles {
                 if trouble.key.ends_with("PerTopic") && !shows_topic(&trouble.name) {
                     trouble.name.clear();
@@ -269,7 +277,7 @@ pub fn judge(survey: &Survey) -> View {
         troubles.chain(&leader.group_notes)
     });
     problems.extend(groups::findings(troubles));
-    problems.extend(hanging);
+    problems.extend(hanging.into_iter().chain(backlogs::of_names(&brokers)));
     problems.extend(super::entrances::of_names(&brokers));
     let told = brokers.iter().flat_map(NameView::vitals);
     problems.extend(quotas::findings(told.flat_map(|one| &one.quota_troubles)));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Entrance, Finding, GroupTrouble, QuotaTrouble, TransactionTrouble};
+use super::{BacklogTrouble, Entrance, Finding, GroupTrouble, QuotaTrouble, TransactionTrouble};
 use crate::{problem::Problem, status::RaftStatus};
 
 /// Brokers of other releases may tell less.
@@ -50,6 +50,9 @@ pub struct Vitals {
     /// The transactions that hang, if it leads.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub transaction_troubles: Vec<TransactionTrouble>,
+    /// The backlogs that fill its disks, if it leads.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backlog_troubles: Vec<BacklogTrouble>,
     /// The other broker names that should be running.
     pub other_names: Vec<String>,
     pub load: Load,

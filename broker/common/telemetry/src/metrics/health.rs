@@ -10,6 +10,8 @@ pub struct HealthMetrics {
     pub(super) skipped_messages: IntGaugeVec,
     pub(super) paused_groups: IntGaugeVec,
     pub(super) hanging_transactions: IntGaugeVec,
+    pub(super) backlog_bytes: IntGaugeVec,
+    pub(super) backlog_left: IntGaugeVec,
     in_force_digests: IntGaugeVec,
     /// Set by the leader only.
     pub copies_missing: IntGauge,
@@ -43,6 +45,18 @@ impl HealthMetrics {
                 "transactions_hanging",
                 "Undecided transactions that are open beyond the usual time of their checks, or were given up in the last hour; set by the leader only.",
                 &["producer_group", "topic"],
+            ),
+            backlog_bytes: labelled_gauge(
+                registry,
+                "backlog_bytes",
+                "Size of a backlog for which sends are refused, or will be; set by the leader only.",
+                &["group", "topic"],
+            ),
+            backlog_left: labelled_gauge(
+                registry,
+                "backlog_remaining_seconds",
+                "About how long sends go on until they are refused for such a backlog; 0 while they are. Set by the leader only.",
+                &["group", "topic"],
             ),
             in_force_digests: labelled_gauge(
                 registry,

@@ -186,6 +186,9 @@ pub(super) fn encode(broker: &Broker, request: &RemotingCommand, sent: &Sent) ->
     if sent.slaves_timed_out {
         response.code = ResponseCode::FLUSH_SLAVE_TIMEOUT.0;
         response = response.with_remark("stored, but not enough slaves confirmed it in time");
+    } else if sent.lacks_slave {
+        response.code = ResponseCode::SLAVE_NOT_AVAILABLE.0;
+        response = response.with_remark("stored at the master only, because no slave is in sync");
     }
     response
 }

@@ -21,6 +21,10 @@ pub struct TopicUsage {
     pub losses: Option<Vec<GroupLoss>>,
     /// How many queues must be readable for the groups to get all that they are owed.
     pub read_queues_needed: Option<u32>,
+    /// For a deletion: the delayed messages, timers and undecided transactions that are meant for the topic.
+    pub waiting: u64,
+    /// Such messages of any topic that were not examined, because there are so many.
+    pub waiting_unexamined: u64,
 }
 
 /// Messages that a consumer group has not consumed, and that a change deletes or hides.

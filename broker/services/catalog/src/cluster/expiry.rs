@@ -24,7 +24,9 @@ use raftmq_node::{
 };
 use raftmq_remoting::{body::SubscriptionGroupConfig, name::is_system_group};
 use raftmq_replica::lag;
-use raftmq_state::{State, catalog::Kind, lane::settings::LaneSettings, level::LEVEL_LANES};
+use raftmq_state::{
+    State, catalog::Kind, lane::settings::LaneSettings, level::LEVEL_LANES, retention,
+};
 use tokio::time::{Instant, sleep};
 
 use super::{CatalogService, Reach};
@@ -229,6 +231,9 @@ impl CatalogService {
         };
         let time = self.node.config().group_expiry.time_of(group);
         let settings = self.node.group(group);
+        // Its backlog goes with it.
+        let unread_ms = settings.as_deref().and_then(retention::unread_ms);
+        let time = time.map(|time| time.max(Duration::from_millis(unread_ms.unwrap_or(0))));
         let is_due =
             time.is_some_and(|time| self.known().idle.has_lasted((group, &settings), time));
         !is_exempt && (is_due || !is_known) && !self.clients.is_used_here(group)

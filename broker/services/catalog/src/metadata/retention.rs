@@ -31,9 +31,9 @@ impl MetadataService {
         let present = present.unwrap_or_else(|| TopicConfig::new(topic, 1, PERM_READ));
         let mut changes = wanted.attributes.clone();
         changes.remove(&format!("+{ACCEPT_LOSS}"));
-        let old = Retention::of(topic, &present.attributes);
+        let old = Retention::of(&present.attributes);
         let new = changed_attributes(Some(&present.attributes), changes);
-        let deletes = new.is_ok_and(|new| is_stricter(node, Retention::of(topic, &new), old));
+        let deletes = new.is_ok_and(|new| is_stricter(node, Retention::of(&new), old));
         let hides = wanted.read_queue_nums < present.read_queue_nums
             || present.perm & !wanted.perm & PERM_READ != 0;
         if !deletes && !hides {
@@ -67,7 +67,7 @@ impl MetadataService {
             // The state machine refuses that.
             return Ok(());
         };
-        if let Some(text) = contradiction(topic, changes, &changed) {
+        if let Some(text) = contradiction(changes, &changed) {
             return refuse(text);
         }
         let Some(present) = present else {
@@ -79,12 +79,8 @@ impl MetadataService {
         );
         // The catalog carries the change to broker names whose messages this one cannot count.
         let is_shared = is_shared_topic(topic) && self.catalog.member_names().len() > 1;
-        let elsewhere = is_shared
-            && is_stricter(
-                node,
-                Retention::of(topic, &changed),
-                Retention::of(topic, &present),
-            );
+        let elsewhere =
+            is_shared && is_stricter(node, Retention::of(&changed), Retention::of(&present));
         if messages == 0 && !elsewhere {
             return Ok(());
         }
@@ -112,12 +108,11 @@ impl MetadataService {
 }
 
 fn contradiction(
-    topic: &str,
     changes: &BTreeMap<String, String>,
     changed: &BTreeMap<String, String>,
 ) -> Option<String> {
     let is_set = |key: &str| changes.contains_key(&format!("+{key}"));
-    let retention = Retention::of(topic, changed);
+    let retention = Retention::of(changed);
     let (time_ms, time) = (retention.time_ms?, changed.get(TIME)?);
     if is_set(TIME) && retention.at_least_ms > Some(time_ms) {
         let hours = changed.get(RESERVE_TIME)?;

@@ -18,7 +18,7 @@ use raftmq_remoting::{
     properties::{PROPERTY_KEYS, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, iter_properties},
 };
 use raftmq_replica::layout::key_folder;
-use raftmq_state::{DecodeError, consumption, store_timestamp_of, visit_records};
+use raftmq_state::{DecodeError, consumption, store_timestamp_of, visit_packed, visit_records};
 use raftmq_store::{
     CommitLog, Disk, EntryKind, StoreError, StoredEntry,
     keys::{Covered, KeyIndex, KeyLimits, KeyUnit, key_hash},
@@ -97,6 +97,12 @@ pub(super) fn hash_of_key(topic: &str, key: &str) -> u32 {
 /// Returns the hash under which a message of `topic` is indexed by its tag.
 pub(super) fn hash_of_tag(topic: &str, tag: &str) -> u32 {
     key_hash(key_hash(key_hash(0, topic), "T"), tag)
+}
+
+/// Returns the hash under which the copies of the messages with this hash are indexed. The address of such a unit is that of
+/// the copy's head in its pack.
+pub(super) fn hash_of_copy(hash: u32) -> u32 {
+    key_hash(hash, "copy")
 }
 
 /// Result of one step.
@@ -300,7 +306,7 @@ fn leave_out(log: &CommitLog, index: &KeyIndex, entries: Range<u64>) -> Result<(
     index.add(covered, &[])
 }
 
-/// Adds the keys of the messages in an entry to `units`, and those of what groups have done with messages.
+/// Adds the keys of the messages in an entry to `units`, those of their copies, and those of what groups have done with messages.
 fn take(entry: &StoredEntry, units: &mut Vec<KeyUnit>) -> Result<Covered, DecodeError> {
     let mut covered = Covered {
         first_index: entry.id.index,
@@ -331,7 +337,18 @@ fn take(entry: &StoredEntry, units: &mut Vec<KeyUnit>) -> Result<Covered, Decode
         let address = entry.payload_physical() + position as u64;
         history::visit_hashes(&command, |hash| units.push(KeyUnit { hash, address }));
     })?;
-    if before < of_messages && of_messages < units.len() {
+    visit_packed(&entry.payload, |position, record| {
+        let address = entry.payload_physical() + position as u64;
+        if let Ok(message) = MessageView::new(record) {
+            visit_hashes(&message, |hash| {
+                units.push(KeyUnit {
+                    hash: hash_of_copy(hash),
+                    address,
+                })
+            });
+        }
+    })?;
+    if of_messages < units.len() {
         units[before..].sort_by_key(|unit| unit.address);
     }
     Ok(covered)

@@ -10,15 +10,17 @@ use std::{
 
 use bytes::Bytes;
 use raftmq_node::{
+    Node,
     access::{Authorized, Operation, Permission},
     context::Context,
     error::{Cause, Error},
     local::disk_queue::DiskQueueError,
 };
+use raftmq_store::{StoreError, keys::KeyIndex};
 
 use super::{
     MessageService,
-    search::{ANSWER_BYTES_MAX, Found, Search, look_up, scan, unindexed_start},
+    search::{ANSWER_BYTES_MAX, Found, Search, look_up, look_up_copies, scan, unindexed_start},
     view::check_readable,
 };
 
@@ -85,14 +87,19 @@ impl MessageService {
             .await?;
         let applied = self.node.machine.state().applied_index();
         let is_whole = self.keys.reach(applied).await;
-        let (mut found, indexed) = self.indexed(&search).await?;
+        let (mut found, indexed) = self.indexed(&search, look_up).await?;
         let older = unindexed_start(&self.node, &indexed).map(|end| 0..end);
         let newer = (!is_whole || indexed.is_empty()).then_some(indexed.end..u64::MAX);
+        // The index then lacks no message but those that survive in packs.
+        let has_copies = newer.is_none() && indexed.start <= self.node.machine.log().min_physical();
         for addresses in [newer, older].into_iter().flatten() {
-            let more = self.scanned(context, &search, addresses).await?;
-            found.messages.extend(more.messages);
-            found.is_partial |= more.is_partial;
-            found.is_damaged |= more.is_damaged;
+            let mut more = self.scanned(context, &search, addresses).await?;
+            if more.is_partial && self.node.machine.state().kept.has_packs() {
+                let (copies, known) = self.indexed(&search, look_up_copies).await?;
+                more.is_partial = !has_copies || known.is_empty();
+                more.add(copies);
+            }
+            found.add(more);
         }
         // The topics in which messages wait hold those of all others.
         found
@@ -140,8 +147,12 @@ impl MessageService {
         self.node.config().send_through_followers && !role.serving && role.leader.is_some()
     }
 
-    /// Searches the index. Also returns the range of physical offsets that it covers.
-    async fn indexed(&self, search: &Search) -> Result<(Found, Range<u64>), Error> {
+    /// Searches the index in one of its ways. Also returns the range of physical offsets that it covers.
+    async fn indexed(
+        &self,
+        search: &Search,
+        way: fn(&Node, &KeyIndex, &Search) -> Result<Found, StoreError>,
+    ) -> Result<(Found, Range<u64>), Error> {
         let Some(index) = self.keys.index().cloned() else {
             return Ok((Found::default(), 0..0));
         };
@@ -150,7 +161,7 @@ impl MessageService {
         let found = self
             .node
             .cold_reads
-            .run(move || look_up(&reader, &index, &search));
+            .run(move || way(&reader, &index, &search));
         match found.await? {
             Ok(found) => Ok((found, known)),
             Err(error) if error.is_corrupt() => {

@@ -1,6 +1,6 @@
 //! The two ways to search for a key, both of which block on the disk: through the index, and by scanning queues.
 
-use std::{cmp::Reverse, ops::Range};
+use std::{cmp::Reverse, collections::BTreeSet, ops::Range};
 
 use bytes::Bytes;
 use raftmq_node::{
@@ -14,7 +14,7 @@ use raftmq_remoting::{
 use raftmq_state::store_timestamp_of;
 use raftmq_store::{CommitLog, EntryKind, StoreError, keys::KeyIndex};
 
-use super::keys::{hash_of_key, hash_of_tag};
+use super::keys::{hash_of_copy, hash_of_key, hash_of_tag};
 
 /// Most unindexed messages scanned for one request. Takes about half a second.
 const SCAN_MESSAGES_MAX: usize = 300_000;
@@ -74,6 +74,12 @@ pub(super) struct Found {
 }
 
 impl Found {
+    pub(super) fn add(&mut self, more: Self) {
+        self.messages.extend(more.messages);
+        self.is_partial |= more.is_partial;
+        self.is_damaged |= more.is_damaged;
+    }
+
     /// Whether a search for this many messages may have ended before it had all.
     pub(super) fn is_full(&self, messages_max: usize) -> bool {
         let bytes: usize = self.messages.iter().map(|(_, record)| record.len()).sum();
@@ -106,7 +112,7 @@ pub(super) fn unindexed_start(node: &Node, indexed: &Range<u64>) -> Option<u64> 
     let min = node.machine.log().min_physical();
     // After a purge, up to a segment of messages remains before the first Raft entry.
     let purged = (min < indexed.start).then_some(indexed.start);
-    // The keys of messages in packs are purged with their first segments.
+    // Messages in packs are indexed apart.
     purged.max(node.machine.state().kept.has_packs().then_some(min))
 }
 
@@ -157,6 +163,53 @@ pub(super) fn look_up(node: &Node, index: &KeyIndex, search: &Search) -> Result<
             }
         }
     }
+}
+
+/// Reads the candidates that the index has in packs. Copies are not in the order of their messages, so it looks at all.
+pub(super) fn look_up_copies(
+    node: &Node,
+    index: &KeyIndex,
+    search: &Search,
+) -> Result<Found, StoreError> {
+    let (mut found, mut originals) = (Found::default(), BTreeSet::new());
+    let (mut looked, mut below) = (0, u64::MAX);
+    while !found.is_partial {
+        let heads = index.before(hash_of_copy(search.hash()), below, 0)?;
+        let Some(last) = heads.last() else { break };
+        (below, looked) = (*last, looked + heads.len());
+        found.is_partial = looked > CANDIDATES_MAX;
+        for head in heads {
+            match node.machine.log().read_bytes(head, size_of::<u64>()) {
+                Ok(bytes) => originals.extend(
+                    bytes
+                        .first_chunk()
+                        .map(|address| u64::from_le_bytes(*address)),
+                ),
+                // The pack is purged. If its messages are still needed, a later one has them.
+                Err(StoreError::OutOfRange { .. }) => {}
+                Err(error) if error.is_corrupt() => found.is_damaged = true,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    for address in originals.into_iter().rev() {
+        let record = match find(node, address) {
+            Err(error) if error.is_corrupt() => {
+                found.is_damaged = true;
+                continue;
+            }
+            record => record?,
+        };
+        let is_wanted =
+            |record: &Bytes| MessageView::new(record).is_ok_and(|message| search.wants(&message));
+        found
+            .messages
+            .extend(record.filter(is_wanted).map(|record| (address, record)));
+        if found.is_full(search.messages_max) {
+            break;
+        }
+    }
+    Ok(found)
 }
 
 /// Returns the physical offset of the first entry with messages stored after `time_ms`, assuming

@@ -77,7 +77,7 @@ impl PopService {
             // The heartbeat may bring that subscription.
             false => pop.order.is_none() && clients.awaits_heartbeat(group, &topic),
         };
-        if is_early || !self.parts.node.accepts_message(found.body.len()) {
+        if is_early || !self.parts.node.accepts_progress(found.body.len()) {
             return false;
         }
         let stranded = Stranded {

@@ -88,8 +88,8 @@ pub(super) async fn run(node: &Arc<Node>, waits: &PopWaits) {
         changes.borrow_and_update();
         ahead.end(node).await;
         let now_ms = node.clock.now_ms();
-        // A full disk accepts no messages, so these are late.
-        let has_space = node.accepts_message(RETRY_BYTES_MAX);
+        // A disk at its reserve accepts no messages, so these are late.
+        let has_space = node.accepts_progress(RETRY_BYTES_MAX);
         let (due, next_ms) = {
             let state = node.machine.state();
             let due = match has_space {

@@ -99,7 +99,7 @@ impl PopService {
             leading = leading.filter(|(led, _)| Some(*led) == term);
             leading = leading.or(term.map(|term| (term, Instant::now())));
             let mut has_more = leading.is_some_and(|(_, since)| since.elapsed() >= QUIET_TIME);
-            while std::mem::take(&mut has_more) && node.accepts_message(BYTES_MAX) {
+            while std::mem::take(&mut has_more) && node.accepts_progress(BYTES_MAX) {
                 for stranded in self.stranded() {
                     match self.carry(&stranded).await {
                         Ok(has_moved) => has_more |= has_moved,

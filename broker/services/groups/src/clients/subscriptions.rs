@@ -47,6 +47,24 @@ pub fn stored(state: &State, group: &str, topic: &str) -> Option<SubscriptionDat
     })
 }
 
+/// Returns the topics with stored subscriptions that all belong to groups that broadcast.
+pub fn broadcast_topics(state: &State) -> BTreeSet<String> {
+    if state.claims.broadcasting().next().is_none() {
+        return BTreeSet::new();
+    }
+    let pairs = state
+        .key_values
+        .iter(NAMESPACE)
+        .filter_map(|(key, _)| key.split_once('@'));
+    let (broadcast, shared): (Vec<_>, Vec<_>) =
+        pairs.partition(|(group, _)| state.claims.is_broadcasting(group));
+    let shared = BTreeSet::from_iter(shared.into_iter().map(|(_, topic)| topic));
+    let only = broadcast
+        .into_iter()
+        .filter(|(_, topic)| !shared.contains(topic));
+    only.map(|(_, topic)| topic.to_owned()).collect()
+}
+
 fn parse(value: &str) -> Option<(i64, &str, &str)> {
     let (version, filter) = value.split_once(' ')?;
     let (kind, text) = filter.split_once(' ')?;

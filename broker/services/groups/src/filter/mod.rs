@@ -1,5 +1,6 @@
 //! Filters of consumers, by tags or by message properties.
 
+mod scan;
 mod selection;
 mod selectors;
 mod subscription;
@@ -19,11 +20,12 @@ use raftmq_remoting::{
 };
 use raftmq_replica::long_poll::TagFilter;
 
-use self::{selection::Disagreement, selectors::Selectors};
 pub use self::{
+    scan::first_selected,
     selection::{Selection, TagCheck, Verdict},
     subscription::{Subscription, Subscriptions},
 };
+use self::{selection::Disagreement, selectors::Selectors};
 
 /// Tags that the few KiB charged for any waiting call cover.
 const TAGS_FEW: usize = 512;

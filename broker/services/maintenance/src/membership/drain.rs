@@ -39,6 +39,7 @@ use tokio::{
 };
 
 use super::MembershipService;
+use crate::retention::unclaimed_topics;
 
 /// Shortest interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -316,9 +317,15 @@ fn left(backlog: &Backlog) -> Vec<String> {
             )
         }));
     }
-    let kept = kept_topics(&backlog.node).into_iter().take(NAMED_MAX);
-    left.extend(kept.map(|topic| {
+    let kept = kept_topics(&backlog.node);
+    left.extend(kept.iter().take(NAMED_MAX).map(|topic| {
         format!("the messages that the retention of {topic} keeps to expire or be purged")
+    }));
+    let unclaimed = unclaimed_topics(&backlog.node)
+        .into_iter()
+        .filter(|topic| !kept.contains(topic));
+    left.extend(unclaimed.take(NAMED_MAX).map(|topic| {
+        format!("the messages of {topic}, which no consumer group has begun to read, to be consumed, expire or be purged")
     }));
     left
 }
@@ -328,9 +335,7 @@ fn kept_topics(node: &Node) -> Vec<String> {
     let usual_ms = Some(node.config().retention.reserved_ms());
     let mut topics = {
         let state = node.machine.state();
-        let is_kept = |config: &TopicConfig| {
-            Retention::of(&config.topic_name, &config.attributes).time_ms > usual_ms
-        };
+        let is_kept = |config: &TopicConfig| Retention::of(&config.attributes).time_ms > usual_ms;
         Vec::from_iter(
             state
                 .topics

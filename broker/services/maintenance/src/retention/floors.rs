@@ -22,8 +22,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     StorageService,
+    cursors::GroupCursors,
     expiry::Expiry,
-    needs::{GroupCursors, TopicQueues},
+    needs::TopicQueues,
     off_thread,
     owed::{self, Readers},
 };
@@ -163,7 +164,7 @@ async fn lower_firsts(node: &Node, floors: &Floors, firsts: &mut [u64]) -> usize
     silent
 }
 
-pub(super) async fn raise(node: &Node, floors: Floors) -> Result<(), Error> {
+async fn raise(node: &Node, floors: Floors) -> Result<(), Error> {
     let commands = floors
         .chunks(FLOORS_PER_COMMAND)
         .map(|some| Command::Keep(Keep::RaiseFloors(some.to_vec())));
@@ -202,7 +203,7 @@ async fn expire(node: &Arc<Node>) -> Result<(), Error> {
         let now = |topic| {
             state
                 .topic(topic)
-                .map(|one| Retention::of(topic, &one.config.attributes))
+                .map(|one| Retention::of(&one.config.attributes))
         };
         state.groups.version() == groups
             && limited
@@ -223,7 +224,7 @@ pub(super) fn due(expiry: &Expiry, limited: &[TopicQueues]) -> Result<Floors, St
             .iter()
             .map(|topic_queues| topic_queues.topic.as_str()),
     );
-    let cursors = GroupCursors::of_topics(machine, |topic| topics.contains(topic));
+    let cursors = GroupCursors::of_topics(&expiry.node, |topic| topics.contains(topic));
     for topic_queues in limited {
         let own = Vec::from_iter(topic_queues.own_queues().map(|queue| queue.number));
         let within = topic_queues

@@ -11,13 +11,12 @@
 //! `diskSpaceCleanForciblyRatio` and `diskSpaceWarningLevelRatio`, from 1 % to 5 % (`MARGIN_PERCENT_MAX`) of the
 //! volume, and at least the size of the largest message or of a segment, whichever is smaller.
 //!
-//! No early copy is made if it would free too little, if `trim.rs` would cut the backlog anyway (`is_worth_copying`), or
-//! if it does not fit any more. Sends must then reach `diskSpaceCleanForciblyRatio`, where the backlog is cut, so they
-//! leave only as much of the headroom as lies above it. The headroom is 0 if `cleanFileForciblyEnable` is false.
+//! No early copy is made if it would free too little (`is_worth_copying`), or if it does not fit any more. Sends must then
+//! reach `diskSpaceCleanForciblyRatio`, where the segments without a backlog are purged, so they leave only as much of the
+//! headroom as lies above it. The headroom is 0 if `cleanFileForciblyEnable` is false.
 //!
 //! A task of its own recomputes the headroom every 10 s (`INTERVAL`), every 1 s while a copy is due
-//! (`INTERVAL_WHILE_DUE`), and when the free space has changed by 1/4 of the margin (`MARGIN_PART`). The task also sets
-//! the problem `UnreadAtRisk`.
+//! (`INTERVAL_WHILE_DUE`), and when the free space has changed by 1/4 of the margin (`MARGIN_PART`).
 
 use std::{
     sync::{
@@ -27,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-use raftmq_node::{Node, error::Error, local::findings::Finding};
+use raftmq_node::{Node, error::Error};
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::{checkpoint::RollPoint, disk_guard::room};
 use raftmq_state::kept::PackedMessage;
@@ -51,7 +50,7 @@ use super::{
 const UNIT_BYTES: u64 = 28;
 const INDEX_BYTES: u64 = 2 * UNIT_BYTES;
 /// Copying begins when sends have this much of the volume left, or less if the watermarks are closer. Unit: percent.
-const MARGIN_PERCENT_MAX: u8 = 5;
+pub(super) const MARGIN_PERCENT_MAX: u8 = 5;
 /// The headroom is recomputed when the free space has changed by the margin divided by this number.
 const MARGIN_PART: u64 = 4;
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -71,10 +70,9 @@ pub(super) struct Headroom {
     turn: Mutex<()>,
 }
 
-/// What becomes of the backlog if the disk goes on filling up.
+/// What copying the backlog will take if the disk goes on filling up.
 #[derive(Clone, Copy, Debug, Default)]
 struct Outlook {
-    is_at_risk: bool,
     /// The space that sends must leave for copying the backlog. Unit: bytes.
     headroom: u64,
     is_due: bool,
@@ -147,18 +145,16 @@ impl Headroom {
 
     /// Recomputes and publishes the headroom. The caller holds `turn`.
     async fn update(self: &Arc<Self>) -> Outlook {
-        let (node, log) = (&*self.node, self.node.machine.log());
+        let log = self.node.machine.log();
         let mut outlook = Outlook::default();
         match self.look_ahead().await {
             Ok(found) => outlook = found,
             Err(error) => {
                 tracing::warn!(%error, "failed to add up the unread messages");
-                outlook.is_at_risk = node.findings.has(Finding::UnreadAtRisk);
                 outlook.margin = u64::MAX;
             }
         }
         log.space().set_headroom(outlook.headroom);
-        node.findings.set(Finding::UnreadAtRisk, outlook.is_at_risk);
         self.is_due.store(outlook.is_due, Ordering::Relaxed);
         outlook
     }
@@ -181,8 +177,6 @@ impl Headroom {
         if !has_rolls || !retention.clean_forcibly {
             return Ok(outlook);
         }
-        let is_short =
-            node.disk.used_percent() > retention.max_used_ratio.min(retention.clean_forcibly_ratio);
         let is_near = |headroom| node.disk.room_for_messages(log, headroom) < margin;
         // Sends go on until the next computation, so this test looks one more margin ahead.
         let most = headroom_upper_bound(node, &rolls);
@@ -190,30 +184,18 @@ impl Headroom {
         let above_watermark = room_above_watermark(node)?;
         // A fast producer may get further, and then stops at this bound.
         outlook.headroom = most.min(above_watermark);
-        if !is_short && !may_matter {
+        if !may_matter {
             return Ok(outlook);
         }
-        let planner = Planner::new(expiry, &self.timers, true)?;
-        let backlogs = planner.backlogs(Protection::Promised)?;
-        let peak = if may_matter {
-            peak(&planner, &rolls)?
+        let planner = Planner::new(expiry, &self.timers)?;
+        let peak = peak(&planner, &rolls)?;
+        let needed = peak + working_room(log);
+        outlook.headroom = if peak > 0 {
+            needed.min(above_watermark)
         } else {
             0
         };
-        let needed = peak + working_room(log);
-        if may_matter {
-            outlook.headroom = if peak > 0 {
-                needed.min(above_watermark)
-            } else {
-                0
-            };
-        }
-        let is_crowded = peak > 0 && is_near(needed);
-        outlook.is_at_risk =
-            (is_short || is_crowded) && backlogs.is_at_risk(planner.log_bytes(u64::MAX));
-        let has_backlog = backlogs.backlog > 0;
-        if peak == 0 || !is_worth_copying(&planner, &backlogs, margin)? {
-            outlook.is_at_risk |= is_crowded && has_backlog;
+        if peak == 0 || !is_worth_copying(&planner, &planner.backlogs()?, margin)? {
             return Ok(outlook);
         }
         let is_purging = self.is_purging.load(Ordering::SeqCst);
@@ -223,8 +205,6 @@ impl Headroom {
         if fits || is_purging {
             (outlook.headroom, outlook.is_due) = (needed, fits && is_near(needed));
         }
-        let is_stalled = room(log) < working_room(log);
-        outlook.is_at_risk |= has_backlog && !is_purging && (!fits || is_stalled);
         Ok(outlook)
     }
 }
@@ -259,8 +239,7 @@ fn room_above_watermark(node: &Node) -> Result<u64, StoreError> {
     Ok(reach.saturating_sub(watermark(node, volume) + largest_message(node)))
 }
 
-/// Whether an early copy frees enough, and the backlog can stay afterwards. Copies are larger than their originals, so
-/// copying a backlog that will be cut anyway would only get it cut sooner.
+/// Whether an early copy frees enough, although copies are larger than their originals.
 fn is_worth_copying(
     planner: &Planner,
     backlogs: &Backlogs,
@@ -285,7 +264,7 @@ fn is_worth_copying(
     let hardly_grows = messages * INDEX_BYTES <= margin;
 
     Ok((pays_in(log_bytes) || has_oversized_segment(log))
-        && backlogs.excess(log_at_watermark) == 0
+        && backlogs.is_worth_copying(log_at_watermark)
         && (hardly_grows || pays_in(log_at_next_turn)))
 }
 

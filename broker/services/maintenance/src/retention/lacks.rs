@@ -9,10 +9,7 @@ use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC}
 use raftmq_state::kept::QueueName;
 use raftmq_store::StoreError;
 
-use super::{
-    expiry::Expiry,
-    needs::{GroupCursors, TopicQueues},
-};
+use super::{cursors::GroupCursors, expiry::Expiry, needs::TopicQueues};
 
 /// The messages of a queue that are needed, and lie before those that this member has.
 #[derive(Debug)]
@@ -84,6 +81,11 @@ impl Held<'_> {
         if topic.is_untracked(cursors, queue) && is_alive(life_ms) {
             claims.extend(self.first_absent(0, u64::MAX).map(|from| (from, false)));
         }
+        let readers = (queue, cursors.of(queue.number));
+        let dead_letter = topic.first_dead_letter(&node.machine, readers, 0..self.first);
+        if let Some(from) = dead_letter.filter(|_| is_alive(life_ms)) {
+            claims.extend(self.first_absent(from, u64::MAX).map(|from| (from, false)));
+        }
         for cursor in cursors.of(queue.number) {
             let mut popped = cursor.popped.iter();
             let from = popped.find_map(|offset| self.first_absent(*offset, offset + 1));
@@ -127,7 +129,7 @@ pub(super) fn find(expiry: &Expiry) -> Result<Vec<Lack>, StoreError> {
     let mut rolls = node.consensus.checkpoints().rolls().into_iter();
     let roll = rolls.find(|roll| roll.physical_offset >= start);
     let purged_ms = roll.map_or(u64::MAX, |roll| roll.last_store_timestamp_ms);
-    let cursors = GroupCursors::of_topics(machine, |_| true);
+    let cursors = GroupCursors::of_topics(node, |_| true);
     for topic in TopicQueues::all(machine, |_| true) {
         for queue in &topic.queues {
             let first = machine.bounds_in_log(queue.number).0;

@@ -184,9 +184,8 @@ impl LastCopies {
     /// Counts the needed messages of this log that a log which begins at `address` does not have.
     async fn only_before(&self, address: u64) -> Result<AtStake, Error> {
         let (expiry, timers) = (Expiry::forecast(&self.node), Arc::clone(&self.timers));
-        let moves = off_thread(move || {
-            Planner::new(&expiry, &timers, true)?.moves(address, Protection::Backlog)
-        });
+        let moves =
+            off_thread(move || Planner::new(&expiry, &timers)?.moves(address, Protection::Backlog));
         let mut at_stake = AtStake::default();
         for one in moves.await? {
             at_stake.add(&one.queue.topic, one.offsets.end - one.offsets.start);

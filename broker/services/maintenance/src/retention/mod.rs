@@ -4,28 +4,23 @@
 //! consumer group's messages to a busy topic. So a broker first copies the messages that must stay to the end of the
 //! log, in entries called packs. Each broker purges its own log. With the default settings, it deletes in this order:
 //!
-//! 1. Segments older than `fileReservedTime` (72 h), consumed or not: in the hours of `deleteWhen`, or at any hour
-//!    above `diskMaxUsedSpaceRatio` (75 %). Messages with a longer retention (`needs.rs`) are copied first. Pending
-//!    timers and delays, popped messages, an archive that lags and a costly copy postpone this step (`plan.rs`).
-//! 2. Above `diskSpaceCleanForciblyRatio` (85 %), consumed messages of any age, oldest segment first. The backlog is
-//!    copied first: unconsumed and unacknowledged messages, pending timers and delays, open transactions, and messages
-//!    with a longer retention. This step begins below 85 % if the copies would not fit later (`headroom.rs`).
-//! 3. Above 85 % at a quorum, if the backlog takes more than 80 % of the room, not counting messages within
-//!    `retention.time`: the oldest messages of the largest backlogs. Only the leader deletes these (`trim.rs`).
+//! 1. Segments older than `fileReservedTime` (72 h): in the hours of `deleteWhen`, or at any hour above
+//!    `diskMaxUsedSpaceRatio` (75 %). What is still owed or has a longer retention (`needs.rs`) is copied first. An archive
+//!    that lags and a costly copy postpone this step (`plan.rs`).
+//! 2. Above `diskSpaceCleanForciblyRatio` (85 %), consumed messages of any age, oldest segment first, unless
+//!    `cleanFileForciblyEnable` is false. The whole backlog is copied first. This step begins below 85 % if the copies would
+//!    not fit later (`headroom.rs`).
 //!
-//! Nothing else is deleted early. If that frees too little, or a copy does not fit, sends are refused, and a follower
-//! falls behind. `last_copy.rs` protects the messages that a member of an earlier release has purged nevertheless, and
-//! `voter_change.rs` keeps a change of the voters from leading to step 3.
-//!
-//! A full disk never deletes a message within its topic's `retention.time`, and with `cleanFileForciblyEnable=false`
-//! no unexpired message at all. If such messages fill the log, sends stay refused until they expire or an administrator
-//! acts.
+//! A full disk deletes nothing else. Instead, the leader refuses the sends that feed a large backlog, while there is still
+//! room for the other topics (`refusals.rs`). If the disk fills up all the same, every send is refused, and a follower falls
+//! behind. `last_copy.rs` protects the messages that a member of an earlier release has purged, and `voter_change.rs` keeps a
+//! change of the voters from stopping the group.
 //!
 //! Whatever the disk usage, the leader deletes messages beyond a topic's `retention.time` or `retention.bytes`, or at
 //! an administrator's request, by raising the first readable offset of their queues, the floor (`floors.rs`). A damaged
 //! range that no broker can repair is purged with everything before it.
 //!
-//! The leader refuses sends (`raftmq_replica::disk_guard`, `quorum_space.rs`):
+//! The leader refuses all sends (`raftmq_replica::disk_guard`, `quorum_space.rs`):
 //!
 //! - above `diskSpaceWarningLevelRatio` (90 %), until the usage is back at 85 % or less;
 //! - if a send would leave less than 16 MiB (`MESSAGE_SPACE`, at most half a segment) plus the headroom for copies;
@@ -35,6 +30,7 @@
 
 mod ages;
 mod backlog;
+mod cursors;
 pub mod disk_space;
 mod disk_watch;
 mod expiry;
@@ -46,20 +42,23 @@ mod needs;
 mod owed;
 mod pack_room;
 mod packing;
+mod passed;
 mod plan;
 mod purge;
 mod quorum_space;
+mod refusals;
 mod relocation;
 mod scatter;
 mod scrub;
-mod trim;
 mod usage;
 pub(crate) mod voter_change;
 mod voter_disks;
+mod waiting;
 
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use raftmq_groups::clients::session::Sessions;
 use raftmq_host::process::blocking;
 use raftmq_node::{
     Node,
@@ -71,6 +70,7 @@ use raftmq_produce::timers::Upcoming;
 use raftmq_store::StoreError;
 use tokio::sync::Notify;
 
+pub(crate) use self::owed::unclaimed_topics;
 pub use self::{
     floors::{PurgeTopic, Purged},
     usage::{GetUsage, Removal, is_stricter, losses_by, would_delete},
@@ -85,6 +85,7 @@ pub struct StorageService {
     node: Arc<Node>,
     archive: Arc<ArchiveService>,
     timers: Arc<Upcoming>,
+    sessions: Arc<Sessions>,
     packer: Arc<Packer>,
     /// Wakes retention when an administrator asks to delete expired files now.
     clean_asked: Arc<Notify>,
@@ -95,6 +96,7 @@ impl StorageService {
         node: Arc<Node>,
         archive: Arc<ArchiveService>,
         timers: Arc<Upcoming>,
+        sessions: Arc<Sessions>,
         clean_asked: Arc<Notify>,
     ) -> Self {
         Self {
@@ -102,6 +104,7 @@ impl StorageService {
             node,
             archive,
             timers,
+            sessions,
             clean_asked,
         }
     }
@@ -123,7 +126,8 @@ impl StorageService {
             Relocator::new(node(), Arc::clone(&timers), packer(), Arc::clone(&headroom));
         vec![
             Box::pin(purge::run(node(), archive, relocator, asked)),
-            Box::pin(trim::run(node(), timers)),
+            Box::pin(refusals::run(node(), timers)),
+            Box::pin(passed::run(node(), Arc::clone(&self.sessions))),
             Box::pin(headroom.run()),
             Box::pin(floors::run(node())),
             Box::pin(disk_space::run(node())),

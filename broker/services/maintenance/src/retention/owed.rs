@@ -3,13 +3,22 @@
 //!
 //! The functions may wait for the disk.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use raftmq_node::access::{Action, Caller, Permission};
+use raftmq_node::{
+    Node,
+    access::{Action, Caller, Permission},
+};
 use raftmq_remoting::{body::GroupLoss, name};
 use raftmq_replica::{
     lag::{self, QueueLag},
     machine::Machine,
+};
+
+use super::{
+    cursors::GroupCursors,
+    expiry::Expiry,
+    needs::{Need, TopicQueues},
 };
 
 /// Unconsumed messages by the name of their group. Groups without any are left out.
@@ -125,6 +134,26 @@ impl<'a> Readers<'a> {
         let last = readable.and_then(|numbers| numbers.iter().rposition(has_messages));
         last.map_or(0, |last| last as u32 + 1)
     }
+}
+
+/// Returns the topics with unexpired messages that nobody is known to read. As for retention, those count as unread.
+pub(crate) fn unclaimed_topics(node: &Arc<Node>) -> Vec<String> {
+    let (cursors, expiry) = (
+        GroupCursors::of_topics(node, |_| true),
+        Expiry::forecast(node),
+    );
+    let mut topics = TopicQueues::all(&node.machine, |_| true);
+    topics.retain(|one| !name::is_system_topic(&one.topic) && !name::is_retry_topic(&one.topic));
+    topics.retain(|one| {
+        let is_unread =
+            |need: &Need| one.is_untracked(&cursors, &need.queue) && need.backlog < need.end;
+        // What cannot be read counts as unread.
+        !cursors.tracks(&one.topic)
+            && one
+                .needs(&expiry, &cursors)
+                .map_or(true, |needs| needs.iter().any(is_unread))
+    });
+    topics.into_iter().map(|one| one.topic).collect()
 }
 
 /// Returns the losses for an answer. Those of the groups that the caller may not see are added up under an empty name.

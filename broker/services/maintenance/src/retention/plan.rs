@@ -7,21 +7,23 @@
 //!   90 % (`COPIED_PERCENT_MAX`), respectively, of either the oldest purge or all candidate purges together.
 //! - `Early` copies the whole backlog without a limit, because `headroom.rs` has already checked the cost.
 //! - `Forced` copies the whole backlog too, and `Lossless` also every unexpired message. They do so if that lets the
-//!   log shrink (`backlog.rs`), or if the copies take at most 50 % of this purge. A larger backlog waits for `trim.rs`.
+//!   log shrink (`backlog.rs`), or if the copies take at most 50 % of this purge. A larger backlog waits for its consumers.
 //!
 //! If nothing has to be copied, a plan covers all candidate roll points. Otherwise it covers only the oldest, so that
 //! few messages are on the disk twice. Without a plan, the log stays as it is. Planning may block on the disk.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::ops::Range;
 
 use raftmq_node::Node;
-use raftmq_produce::timers::Upcoming;
+use raftmq_produce::timers::{Upcoming, schedule};
+use raftmq_remoting::name::{SCHEDULE_TOPIC, retry_topic};
 use raftmq_replica::{checkpoint::RollPoint, lag};
-use raftmq_state::kept::PackedMessage;
+use raftmq_state::{State, kept::PackedMessage};
 use raftmq_store::StoreError;
+use raftmq_telemetry::health::BacklogKind;
 
 use super::{
-    backlog::{Backlogs, COPIED_PERCENT_MAX, TopicBytes, is_within},
+    backlog::{Backlog, Backlogs, COPIED_PERCENT_MAX, Holder, is_within, scaled},
     expiry::Expiry,
     needs::{Need, Protection, survey},
     packing::Move,
@@ -39,8 +41,8 @@ pub(super) enum Pressure {
     None,
     /// The usage is above `diskMaxUsedSpaceRatio`: expired segments are purged at any hour.
     AboveMaxUsed,
-    /// The usage is above `diskSpaceCleanForciblyRatio`, `cleanFileForciblyEnable` is false, and some queue has a
-    /// floor: unexpired segments are purged too, after all their unexpired messages have been copied.
+    /// The usage is above `diskSpaceCleanForciblyRatio`, and `cleanFileForciblyEnable` is false:
+    /// unexpired segments are purged too, after all their unexpired messages have been copied.
     Lossless,
     /// Consumed messages are purged before the usage reaches `diskSpaceCleanForciblyRatio`, because the copies of the
     /// backlog would not fit later.
@@ -71,18 +73,42 @@ fn packed(topic: &str, offsets: &Range<u64>, bytes: u64) -> u64 {
         + topic.len() as u64
 }
 
-impl<'a> Planner<'a> {
-    pub(super) fn new(
-        expiry: &'a Expiry,
-        timers: &Upcoming,
-        with_backlog: bool,
-    ) -> Result<Self, StoreError> {
-        let (node, needs) = (&*expiry.node, survey(expiry, timers, with_backlog)?);
-        Ok(Self { node, needs })
-    }
+/// Adds up the parts of each topic.
+fn by_topic(mut parts: Vec<Backlog>) -> Vec<Backlog> {
+    parts.sort_by(|one, other| (&one.topic, other.bytes).cmp(&(&other.topic, one.bytes)));
+    parts.dedup_by(|part, sum| {
+        let is_same = part.topic == sum.topic;
+        if is_same {
+            sum.bytes += part.bytes;
+            (sum.address, sum.age_ms) =
+                (sum.address.min(part.address), sum.age_ms.max(part.age_ms));
+        }
+        is_same
+    });
+    parts
+}
 
-    pub(super) fn needs(&self) -> &[Need] {
-        &self.needs
+/// Retries wait in the delay levels too. Each group is charged for its share of the messages there.
+fn split_off_retries(state: &State, mut rest: Backlog) -> Vec<Backlog> {
+    let (bytes, messages, mut parts) = (rest.bytes, schedule::waiting_messages(state), Vec::new());
+    for group in state.groups.iter().map(|group| group.group_name.as_str()) {
+        let own = scaled(bytes, state.schedule.waiting_retries(group), messages).min(rest.bytes);
+        rest.bytes -= own;
+        parts.extend((own > 0).then(|| Backlog {
+            topic: retry_topic(group),
+            holder: Holder::lasting(BacklogKind::Retries, Some(group.into())),
+            bytes: own,
+            ..rest
+        }));
+    }
+    parts.push(rest);
+    parts
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn new(expiry: &'a Expiry, timers: &Upcoming) -> Result<Self, StoreError> {
+        let (node, needs) = (&*expiry.node, survey(expiry, timers)?);
+        Ok(Self { node, needs })
     }
 
     pub(super) fn log_bytes(&self, until: u64) -> u64 {
@@ -118,22 +144,58 @@ impl<'a> Planner<'a> {
         runs.map(|(offsets, _)| offsets.end - offsets.start).sum()
     }
 
-    /// Adds up the protected bytes of each topic. `promised` selects the messages that count as undeletable.
-    pub(super) fn backlogs(&self, promised: Protection) -> Result<Backlogs, StoreError> {
-        let mut by_topic = BTreeMap::new();
+    fn all_protected_bytes(&self, protection: Protection) -> Result<u64, StoreError> {
+        self.needs
+            .iter()
+            .map(|need| self.protected_bytes(need, protection))
+            .sum()
+    }
+
+    /// Returns the backlog of one queue, which takes `bytes`.
+    fn backlog_of(&self, need: &Need, bytes: u64) -> Result<Backlog, StoreError> {
+        let oldest = Protection::Backlog
+            .on(need)
+            .next()
+            .map_or(need.end, |(offsets, _)| offsets.start);
+        let unit = self
+            .node
+            .machine
+            .index()
+            .read_anywhere(need.queue.number, oldest, 1)?
+            .pop();
+        Ok(Backlog {
+            topic: need.topic.clone(),
+            holder: need.holder.clone(),
+            bytes,
+            address: unit.map_or(u64::MAX, |unit| unit.physical_offset),
+            age_ms: unit.map_or(0, |unit| {
+                self.node
+                    .clock
+                    .now_ms()
+                    .saturating_sub(unit.store_timestamp_ms)
+            }),
+        })
+    }
+
+    /// Adds up the promised messages, and the backlog of each topic.
+    pub(super) fn backlogs(&self) -> Result<Backlogs, StoreError> {
+        let (mut promised, mut parts, mut scheduled) = (0, Vec::new(), Vec::new());
         for need in &self.needs {
-            let topic = need.backlog_name();
-            let entry = by_topic.entry(topic.clone()).or_insert_with(|| TopicBytes {
-                topic: topic.into_owned(),
-                ..TopicBytes::default()
-            });
-            let promised = self.protected_bytes(need, promised)?;
-            entry.promised += promised;
-            entry.backlog += self
+            let own = self.protected_bytes(need, Protection::Promised)?;
+            let bytes = self
                 .protected_bytes(need, Protection::Backlog)?
-                .saturating_sub(promised);
+                .saturating_sub(own);
+            promised += own;
+            match need.queue.topic.as_str() {
+                _ if bytes == 0 => {}
+                SCHEDULE_TOPIC => scheduled.push(self.backlog_of(need, bytes)?),
+                _ => parts.push(self.backlog_of(need, bytes)?),
+            }
         }
-        Ok(Backlogs::new(by_topic.into_values().collect()))
+        for all in by_topic(scheduled) {
+            parts.extend(split_off_retries(&self.node.machine.state(), all));
+        }
+        Ok(Backlogs::new(promised, by_topic(parts)))
     }
 
     /// Returns the protected messages that lie before the address `until` and have no copy after it.
@@ -222,7 +284,7 @@ pub(super) fn plan(
         Pressure::Lossless => Protection::Unexpired,
         Pressure::Early | Pressure::Forced => Protection::Backlog,
     };
-    let planner = Planner::new(expiry, timers, protection != Protection::Retained)?;
+    let planner = Planner::new(expiry, timers)?;
     let all = planner.moves(last.physical_offset, protection)?;
     let (until, moves) = match all.is_empty() {
         true => (last, Vec::new()),
@@ -242,13 +304,13 @@ pub(super) fn plan(
         Pressure::Lossless => {
             is_cheap(plan.bytes, MOVED_PERCENT_MAX)
                 || is_within(
-                    planner.backlogs(protection)?.promised,
+                    planner.all_protected_bytes(protection)?,
                     COPIED_PERCENT_MAX,
                     log_bytes,
                 )
         }
         Pressure::Forced => {
-            let backlogs = planner.backlogs(Protection::Promised)?;
+            let backlogs = planner.backlogs()?;
             // The largest backlog may lie behind the ones that are copied now.
             backlogs.is_worth_copying(log_bytes) || is_cheap(plan.bytes, MOVED_PERCENT_MAX)
         }

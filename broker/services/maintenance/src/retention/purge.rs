@@ -2,7 +2,8 @@
 //!
 //! Raft can drop log entries only if a snapshot replaces them. So a purge ends at a roll point, a segment boundary with
 //! a checkpoint, and that checkpoint becomes the snapshot. Disks differ, so every broker decides for itself. A pass
-//! runs every 10 s (`CLEAN_INTERVAL`), or every 1 s (`FORCED_INTERVAL`) while unexpired or damaged segments must go.
+//! runs every 10 s (`CLEAN_INTERVAL`), or every 1 s (`FORCED_INTERVAL`) while unexpired or damaged segments must go. A pass
+//! that has only moved a backlog is followed by the next at once.
 //!
 //! The base rules are RocketMQ's. A segment expires after `fileReservedTime`. Expired segments are purged in the hours
 //! of `deleteWhen`, above `diskMaxUsedSpaceRatio`, or at an administrator's request. Above
@@ -12,12 +13,6 @@
 //!
 //! - Before a purge, `relocation.rs` copies the messages that must stay, and may postpone the purge. `headroom.rs` can
 //!   start such purges below `diskSpaceCleanForciblyRatio`.
-//! - A popped message is delivered again if its consumer fails. So its segment expires only after twice
-//!   `fileReservedTime`, unless the usage is above `diskMaxUsedSpaceRatio` or an administrator asks for the purge.
-//! - A segment with an undelivered delayed or timer message does not expire. The exception is a disk above
-//!   `diskMaxUsedSpaceRatio` with `cleanFileForciblyEnable=false`, where only expiry can free space for deliveries.
-//!   Such messages are normally stored again within half of `fileReservedTime` (`half_kept_ms`), so this rule matters
-//!   after that setting was reduced or a clock was ahead.
 //! - Ages are checked against wrong clocks (`ages.rs`). The time between a backup and its restore does not count,
 //!   unless an administrator asks for the purge.
 //! - Segments that are not archived yet stay until the usage is above `diskSpaceCleanForciblyRatio` or an early copy is
@@ -35,9 +30,7 @@ use raftmq_node::{
     error::Error,
     leadership::ranking::{Survey, hand_over},
 };
-use raftmq_produce::timers::{Upcoming, schedule};
-use raftmq_remoting::name::TIMER_TOPIC;
-use raftmq_replica::{checkpoint::RollPoint, machine::Machine};
+use raftmq_replica::checkpoint::RollPoint;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -67,10 +60,6 @@ struct Situation {
     delete_now: bool,
     /// Whether an administrator asks for a cleanup.
     is_asked: bool,
-    /// Address of the oldest popped message, if there is time to wait for its consumer.
-    popped_from: Option<u64>,
-    /// Lower bound for the addresses of messages waiting for delivery, if these are kept.
-    waiting_from: Option<u64>,
     /// Used space of the file system. Unit: percent.
     disk_used: u8,
     reserved_ms: u64,
@@ -95,15 +84,11 @@ fn decide(situation: Situation, rolls: &[RollPoint], purged: Option<u64>) -> Opt
     let expired = |roll: &&&RollPoint| {
         // Without messages, nothing expires and no space is gained.
         let has_messages = roll.last_store_timestamp_ms > 0;
-        let has = |from: Option<u64>| from.is_some_and(|from| from < roll.physical_offset);
-        let kept_ms = if has(situation.waiting_from) {
-            u64::MAX
-        } else if has(situation.popped_from) {
-            situation.reserved_ms.saturating_mul(2)
-        } else {
-            situation.reserved_ms
-        };
-        has_messages && roll.last_store_timestamp_ms.saturating_add(kept_ms) <= situation.now_ms
+        has_messages
+            && roll
+                .last_store_timestamp_ms
+                .saturating_add(situation.reserved_ms)
+                <= situation.now_ms
     };
     let newest_expired = candidates
         .iter()
@@ -140,17 +125,6 @@ impl Situation {
     fn is_due(&self) -> bool {
         self.delete_now || self.disk_used > self.max_used
     }
-
-    /// Whether segments with popped, unacknowledged messages are kept for twice `fileReservedTime`.
-    fn keeps_popped(&self) -> bool {
-        !self.is_asked && self.disk_used <= self.max_used && self.gone_until.is_none()
-    }
-
-    /// Whether messages waiting for delivery are kept. They are not if only deleting expired messages can
-    /// free space, because without space none of them is delivered.
-    fn keeps_waiting(&self) -> bool {
-        self.clean_forcibly.is_some() || self.disk_used <= self.max_used
-    }
 }
 
 /// Cleans up for as long as the process runs, and at once when `asked` is notified.
@@ -162,12 +136,16 @@ pub(super) async fn run(
 ) {
     let mut cleaned = Instant::now();
     let mut ages = Ages::default();
-    let mut left = None;
+    let (mut left, mut hurries) = (None, false);
     loop {
+        let pause = match std::mem::take(&mut hurries) {
+            true => Duration::ZERO,
+            false => node.until_tick(FORCED_INTERVAL),
+        };
         let asked = tokio::select! {
             biased;
             () = asked.notified() => true,
-            () = sleep(node.until_tick(FORCED_INTERVAL)) => false,
+            () = sleep(pause) => false,
         };
         let situation = observe(&node, asked);
         let is_forced = matches!(
@@ -176,6 +154,8 @@ pub(super) async fn run(
         );
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
+            let log = node.machine.log();
+            let (start, end) = (log.min_physical(), log.max_physical());
             clean(
                 &node,
                 &relocator,
@@ -184,6 +164,12 @@ pub(super) async fn run(
                 archive.needed_from(),
             )
             .await;
+            // Sends go on while a backlog at the old end is moved, and only what lies behind it makes room for them.
+            let (purged, written) = (
+                log.min_physical().saturating_sub(start),
+                log.max_physical().saturating_sub(end),
+            );
+            hurries = is_forced && purged > 0 && written > purged / 2;
             transfer_if_index_damaged(&node, &mut left).await;
             cleaned = Instant::now();
         }
@@ -217,15 +203,6 @@ async fn clean(
         rolls = limit_to_archived(rolls, purged, archived, is_pressed);
     }
     let mut decided = decide(situation, &rolls, purged);
-    if decided.is_some() {
-        if situation.keeps_popped() {
-            situation.popped_from = popped_from(node).await;
-        }
-        if situation.keeps_waiting() {
-            situation.waiting_from = waiting_from(node, &relocator.timers).await;
-        }
-        decided = decide(situation, &rolls, purged);
-    }
     let is_ahead = |roll: &RollPoint| purged.is_none_or(|purged| roll.id.index > purged);
     if matches!(pressure, Pressure::Lossless | Pressure::Early) {
         decided = decided.or(rolls.iter().copied().find(is_ahead));
@@ -256,7 +233,10 @@ async fn clean(
     }
     node.machine.index().set_min_physical(log.min_physical());
     tidy(node).await;
-    if pressure == Pressure::Early {
+    if matches!(
+        pressure,
+        Pressure::Lossless | Pressure::Early | Pressure::Forced
+    ) {
         // The last measurement may include both the copies and the purged segment, which would look like a full disk.
         let node = Arc::clone(node);
         let _ = blocking(move || disk_space::look(&node)).await;
@@ -265,18 +245,10 @@ async fn clean(
 
 fn pressure(node: &Node, situation: &Situation, relocator: &Relocator) -> Pressure {
     let is_full = situation.disk_used > node.config().retention.clean_forcibly_ratio;
-    // Without floors, nothing in an unexpired segment has been deleted.
-    let has_floors = || {
-        node.machine
-            .state()
-            .kept
-            .iter()
-            .any(|(_, queue)| queue.floor > 0)
-    };
     match situation.clean_forcibly {
         Some(_) if relocator.headroom.is_due() => Pressure::Early,
         Some(limit) if situation.disk_used > limit => Pressure::Forced,
-        None if is_full && has_floors() => Pressure::Lossless,
+        None if is_full => Pressure::Lossless,
         _ if situation.disk_used > situation.max_used => Pressure::AboveMaxUsed,
         _ => Pressure::None,
     }
@@ -370,50 +342,6 @@ async fn transfer_if_index_damaged(node: &Node, left: &mut Option<Instant>) {
     }
 }
 
-/// Returns the address of the oldest message that a consumer has popped.
-async fn popped_from(node: &Arc<Node>) -> Option<u64> {
-    let reader = Arc::clone(node);
-    let oldest = blocking(move || {
-        let queues = reader.machine.state().popped_queues();
-        oldest_in(&reader.machine, queues)
-    });
-    // A task that does not panic is lost only when the runtime shuts down.
-    oldest.await.ok().flatten()
-}
-
-/// Returns the lowest address of a message in any of these queues, each from an offset on.
-fn oldest_in(machine: &Machine, queues: Vec<(u32, u64)>) -> Option<u64> {
-    let index = machine.index();
-    let addresses = queues.into_iter().filter_map(|(queue, offset)| {
-        let first = offset.max(index.bounds(queue).0);
-        let units = index.read(queue, first, 1).ok()?;
-        Some(units.first()?.physical_offset)
-    });
-    addresses.min()
-}
-
-/// Returns a lower bound for the addresses of delayed and timer messages waiting for delivery.
-async fn waiting_from(node: &Arc<Node>, upcoming: &Arc<Upcoming>) -> Option<u64> {
-    let (reader, upcoming) = (Arc::clone(node), Arc::clone(upcoming));
-    let oldest = blocking(move || {
-        let (mut queues, timers) = {
-            let state = reader.machine.state();
-            let timers = state.topic(TIMER_TOPIC).and_then(|topic| topic.queue(0));
-            let timers = timers.map(|queue| queue.number);
-            (schedule::waiting_from(&state), timers)
-        };
-        let timer = timers.and_then(|queue| {
-            let (oldest, next) = upcoming.oldest(queue);
-            queues.push((queue, next));
-            oldest
-        });
-        let delayed = oldest_in(&reader.machine, queues);
-        timer.into_iter().chain(delayed).min()
-    });
-    // A task that does not panic is lost only when the runtime shuts down.
-    oldest.await.ok().flatten()
-}
-
 fn observe(node: &Node, asked: bool) -> Situation {
     let config = node.config();
     let log = node.machine.log();
@@ -439,8 +367,6 @@ fn observe(node: &Node, asked: bool) -> Situation {
         expired_ms,
         delete_now: asked || is_delete_hour,
         is_asked: asked,
-        popped_from: None,
-        waiting_from: None,
         disk_used: node.disk.used_percent(),
         reserved_ms,
         max_used: retention.max_used_ratio,
@@ -476,8 +402,6 @@ mod tests {
             expired_ms: 900,
             delete_now,
             is_asked: false,
-            popped_from: None,
-            waiting_from: None,
             disk_used,
             reserved_ms: 100,
             max_used: 75,
@@ -493,47 +417,6 @@ mod tests {
         assert_eq!(decide(situation(false, 76), &rolls, None), Some(rolls[1]));
         assert_eq!(decide(situation(false, 75), &rolls, None), None);
         assert_eq!(decide(situation(true, 10), &rolls, Some(20)), None);
-    }
-
-    #[test]
-    fn what_a_consumer_has_is_kept_as_long_again_unless_there_is_a_reason() {
-        let rolls = [roll(10, 500), roll(20, 850), roll(30, 900)];
-        let popped_from = |address| Situation {
-            popped_from: Some(address),
-            ..situation(true, 10)
-        };
-        assert_eq!(decide(popped_from(3_000), &rolls, None), Some(rolls[2]));
-        assert_eq!(decide(popped_from(2_999), &rolls, None), Some(rolls[1]));
-        // The first is older than twice the time.
-        assert_eq!(decide(popped_from(0), &rolls, None), Some(rolls[0]));
-        assert!(situation(true, 75).keeps_popped() && !situation(true, 76).keeps_popped());
-        let asked = Situation {
-            is_asked: true,
-            ..situation(true, 10)
-        };
-        assert!(!asked.keeps_popped());
-    }
-
-    #[test]
-    fn what_waits_is_kept_when_messages_expire_earlier_than_before() {
-        let rolls = [roll(10, 500), roll(20, 850), roll(30, 900)];
-        let waiting_from = |address, disk_used| Situation {
-            waiting_from: Some(address),
-            reserved_ms: 10,
-            ..situation(true, disk_used)
-        };
-        assert_eq!(
-            decide(waiting_from(3_000, 10), &rolls, None),
-            Some(rolls[2])
-        );
-        assert_eq!(decide(waiting_from(0, 80), &rolls, None), None);
-        // Then only deleting one segment at a time frees space.
-        assert_eq!(decide(waiting_from(0, 86), &rolls, None), Some(rolls[0]));
-        let has_no_way_out = Situation {
-            clean_forcibly: None,
-            ..situation(true, 76)
-        };
-        assert!(!has_no_way_out.keeps_waiting() && situation(true, 99).keeps_waiting());
     }
 
     #[test]

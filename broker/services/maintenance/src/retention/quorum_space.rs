@@ -14,7 +14,11 @@ use raftmq_store::DiskSpace;
 use raftmq_telemetry::status::RaftStatus;
 use tokio::time::{Instant, sleep};
 
-use super::{disk_space, packing::Packer, voter_disks::lag_bytes};
+use super::{
+    disk_space,
+    packing::{Packer, working_room},
+    voter_disks::lag_bytes,
+};
 
 /// The voters are asked whenever the log has grown by this much, or by an eighth of a segment. Unit: bytes.
 const STEP_BYTES: u64 = 1 << 20;
@@ -37,6 +41,7 @@ pub(super) async fn run(node: Arc<Node>, packer: Arc<Packer>) {
         node.until_serving().await;
         lead(&node, &packer).await;
         node.findings.set(Finding::QuorumFull, false);
+        node.findings.set(Finding::QuorumAtReserve, false);
         sleep(disk_space::CHECK_INTERVAL).await;
     }
 }
@@ -102,11 +107,11 @@ fn once_caught_up(mut disk: DiskReport, lag_bytes: u64, watermark_percent: u8) -
     disk
 }
 
-/// Returns the full voters, if there is no quorum without them.
-fn in_the_way(disks: &Disks, voters: usize) -> Vec<u64> {
+/// Returns the full voters with less than `free_bytes`, if there is no quorum without them.
+fn in_the_way(disks: &Disks, voters: usize, free_bytes: u64) -> Vec<u64> {
     let full = disks
         .iter()
-        .filter(|(_, disk)| disk.is_some_and(|disk| disk.is_full));
+        .filter(|(_, disk)| disk.is_some_and(|disk| disk.is_full && disk.free_bytes < free_bytes));
     let full = Vec::from_iter(full.map(|(id, _)| *id));
     let with_leader = disks.len() - full.len() + 1;
     if 2 * with_leader > voters {
@@ -117,7 +122,14 @@ fn in_the_way(disks: &Disks, voters: usize) -> Vec<u64> {
 }
 
 fn note_quorum(node: &Node, disks: &Disks, voters: usize) {
-    let full = in_the_way(disks, voters);
+    let at_reserve = in_the_way(
+        disks,
+        voters,
+        node.disk.reserve(node.machine.log()) + working_room(node.machine.log()),
+    );
+    node.findings
+        .set(Finding::QuorumAtReserve, !at_reserve.is_empty());
+    let full = in_the_way(disks, voters, u64::MAX);
     let refuse_messages = !full.is_empty();
     if node.findings.set(Finding::QuorumFull, refuse_messages) != refuse_messages {
         tracing::warn!(
@@ -171,7 +183,7 @@ mod tests {
         ];
         for (alive, voters, expected) in rows {
             let disks = (2..).zip(alive.iter().copied()).collect();
-            assert_eq!(in_the_way(&disks, voters), expected, "{alive:?}");
+            assert_eq!(in_the_way(&disks, voters, 1), expected, "{alive:?}");
         }
     }
 }

@@ -33,7 +33,7 @@ const ROUNDS_MAX: usize = 4;
 #[derive(Debug)]
 pub(super) struct Relocator {
     node: Arc<Node>,
-    pub(super) timers: Arc<Upcoming>,
+    timers: Arc<Upcoming>,
     packer: Arc<Packer>,
     pub(super) headroom: Arc<Headroom>,
     entries_at_start: u64,

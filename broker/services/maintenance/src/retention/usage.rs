@@ -7,7 +7,10 @@ use raftmq_node::{
     access::{Action, Authorized, Caller, Operation, Permission},
     error::{Cause, Error},
 };
-use raftmq_remoting::body::{GroupLoss, Holder, TopicUsage};
+use raftmq_remoting::{
+    body::{GroupLoss, Holder, TopicUsage},
+    name::is_retry_topic,
+};
 use raftmq_state::{
     changed_attributes,
     retention::{RESERVE_TIME, Retention, TIME},
@@ -16,10 +19,12 @@ use raftmq_store::StoreError;
 
 use super::{
     StorageService,
+    cursors::GroupCursors,
     expiry::Expiry,
     floors,
-    needs::{GroupCursors, TopicQueues},
+    needs::TopicQueues,
     owed::{self, Readers},
+    waiting,
 };
 
 /// Blocks of the consume queue that one request reads for their sizes, about 30 MB. The next one goes on from there.
@@ -76,7 +81,10 @@ impl StorageService {
             })?
         };
         let mut named = |key| attributes.remove(key).map(|value| format!("{key}={value}"));
-        let settings = (named(TIME).unwrap_or_default(), named(RESERVE_TIME));
+        let settings = (
+            named(TIME).unwrap_or_default(),
+            named(RESERVE_TIME).unwrap_or_default(),
+        );
         let (mut usage, holders) = self
             .node
             .cold_reads
@@ -104,6 +112,15 @@ impl StorageService {
         };
         let (needed, losses) = self.node.cold_reads.run(count).await?;
         usage.read_queues_needed = Some(needed);
+        if matches!(removal, Some(Removal::Deletion)) && !is_retry_topic(topic) {
+            let (node, timers, name) = (
+                Arc::clone(&self.node),
+                Arc::clone(&self.timers),
+                topic.to_owned(),
+            );
+            let count = move || waiting::count_for(&node, &timers, &name);
+            (usage.waiting, usage.waiting_unexamined) = self.node.cold_reads.run(count).await??;
+        }
         usage.losses = Some(match losses {
             Some(losses) => owed::shown(request.caller(), losses),
             None if usage.would_delete == 0 => Vec::new(),
@@ -129,13 +146,13 @@ type Holders = Vec<(Option<Arc<str>>, Holder)>;
 fn measure(
     expiry: &Expiry,
     topic_queues: &TopicQueues,
-    (time, reserve): (String, Option<String>),
+    (time, reserve): (String, String),
 ) -> Result<(TopicUsage, Holders), StoreError> {
     let machine = &expiry.node.machine;
-    let cursors = GroupCursors::of_topics(machine, |topic| topic == topic_queues.topic);
+    let cursors = GroupCursors::of_topics(&expiry.node, |topic| topic == topic_queues.topic)
+        .with_passed(&expiry.node);
     let mut holders = BTreeMap::<String, (_, Holder)>::new();
     let mut blocks = BLOCKS_MAX;
-    let reserved = reserve.unwrap_or_else(|| "dead letters, for 14 days".to_owned());
     for need in topic_queues.needs(expiry, &cursors)? {
         let (queue, first) = (
             need.queue.number,
@@ -159,9 +176,20 @@ fn measure(
             )
         }));
         if need.queue.topic == topic_queues.topic {
-            held.push((time.clone(), None, need.promised));
+            if let Some(age_ms) = topic_queues.retention.time_ms {
+                held.push((time.clone(), None, expiry.first_younger(queue, age_ms)?));
+            }
+            let readers = (&need.queue, cursors.of(queue));
+            let dead_letter = topic_queues.first_dead_letter(machine, readers, first..need.end);
+            held.extend(dead_letter.map(|from| {
+                (
+                    "dead letters, until they are redriven".to_owned(),
+                    None,
+                    from,
+                )
+            }));
             if let Some(age_ms) = topic_queues.retention.at_least_ms {
-                held.push((reserved.clone(), None, expiry.first_younger(queue, age_ms)?));
+                held.push((reserve.clone(), None, expiry.first_younger(queue, age_ms)?));
             } else if topic_queues.retention.time_ms.is_none()
                 && topic_queues.is_untracked(&cursors, &need.queue)
             {
@@ -196,7 +224,7 @@ fn before_and_after(
     let now = TopicQueues::of(&state, topic)?;
     let present = state.topic(topic).map(|one| &one.config.attributes);
     let then = TopicQueues {
-        retention: Retention::of(topic, &changed_attributes(present, changes).ok()?),
+        retention: Retention::of(&changed_attributes(present, changes).ok()?),
         ..now.clone()
     };
     (then.retention != now.retention).then_some((now, then))
@@ -215,7 +243,7 @@ pub async fn losses_by(
     let forecast = Expiry::forecast(node);
     let count = move || {
         let machine = &forecast.node.machine;
-        let cursors = GroupCursors::of_topics(machine, |topic| topic == then.topic);
+        let cursors = GroupCursors::of_topics(&forecast.node, |topic| topic == then.topic);
         // Without a `retention.time`, expired messages go with their segments.
         let expired = then.needs(&forecast, &cursors)?.into_iter();
         let mut firsts =

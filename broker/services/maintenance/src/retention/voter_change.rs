@@ -1,7 +1,7 @@
 //! Refuses a change of the voters after which a quorum could not hold the backlog.
 //!
 //! A member whose volume is too small only falls behind, as long as the others are a quorum. Once it is needed for one,
-//! the leader cuts the backlog to its size (`trim.rs`). If it is full, the change itself cannot be committed.
+//! sends stop until the backlog fits it. If it is full, the change itself cannot be committed.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,7 +14,6 @@ use raftmq_telemetry::health::node_names;
 
 use super::{
     expiry::Expiry,
-    needs::Protection,
     off_thread,
     plan::Planner,
     voter_disks::{room_of_quorum, rooms_at_watermark},
@@ -32,7 +31,7 @@ pub(crate) async fn check_room(
     let (present, _) = node.consensus.members();
     let present = BTreeSet::from_iter(present.iter().map(|voter| voter.id));
     let rooms = rooms_at_watermark(node, Vec::from_iter(&present | voters)).await?;
-    // A silent member keeps the backlog from being cut now, but may return with any volume.
+    // A silent member may return with any volume.
     let before = room_of_quorum(present.iter().map(|id| rooms[id].unwrap_or(u64::MAX)));
     let after = room_of_quorum(voters.iter().map(|id| rooms[id].unwrap_or(0)));
     if after == 0 {
@@ -44,9 +43,9 @@ pub(crate) async fn check_room(
         return Ok(());
     }
     let (expiry, timers) = (Expiry::forecast(node), Arc::clone(timers));
-    let survey = move || Planner::new(&expiry, &timers, true)?.backlogs(Protection::Promised);
+    let survey = move || Planner::new(&expiry, &timers)?.backlogs();
     let backlogs = off_thread(survey).await?;
-    if backlogs.excess(after) == 0 && backlogs.is_worth_copying(after) {
+    if backlogs.is_worth_copying(after) {
         return Ok(());
     }
     let small = Vec::from_iter(
@@ -57,7 +56,7 @@ pub(crate) async fn check_room(
     );
     let text = format!(
         "no quorum of the new voters is known to have room for the {} MiB of unconsumed or retained messages, so the \
-         group would delete the oldest of them, or stop. Enlarge the volume of {}, start any voter that is down, or let \
+         group would stop. Enlarge the volume of {}, start any voter that is down, or let \
          the consumers catch up. `raftmq admin` skips this check with --force",
         (backlogs.backlog + backlogs.promised).div_ceil(1 << 20),
         node_names(&small),

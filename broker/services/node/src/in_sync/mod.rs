@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use raftmq_config::{BrokerConfig, BrokerRole, InSyncRule};
+use raftmq_config::{BrokerRole, InSyncRule};
 use raftmq_remoting::properties::{PROPERTY_WAIT_STORE_MSG_OK, find_property};
 use raftmq_replica::{proposer::Outcome, raft::Replica};
 use tokio::{
@@ -30,6 +30,33 @@ use crate::{
 /// Interval at which the slaves in sync are counted and overdue sends are answered.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// What a message needs besides the copy of this broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Demand {
+    /// As in every role except `SYNC_MASTER`.
+    #[default]
+    Nothing,
+    /// This many brokers must have it, including this one.
+    Brokers(usize),
+    /// A slave, of which none is in sync. It may be stored if its producer can be told so.
+    AbsentSlave,
+}
+
+impl Demand {
+    /// Returns how many brokers to wait for, if more than this one.
+    pub fn brokers(self) -> Option<usize> {
+        match self {
+            Self::Brokers(count) => Some(count),
+            Self::Nothing | Self::AbsentSlave => None,
+        }
+    }
+}
+
+/// Returns the refusal of a message that was not stored for lack of slaves, in RocketMQ's words.
+pub fn too_few_in_sync() -> Error {
+    Error::new(Cause::NotEnoughReplicas, "in-sync replicas not enough")
+}
+
 impl InSync {
     /// Counts the brokers in sync, so that the count is valid for the first send.
     pub fn look(&self, node: &Node) {
@@ -42,6 +69,7 @@ impl InSync {
         let replicas: Vec<_> = replicas.collect();
         let count = count_in_sync(node, &replicas);
         self.count.store(count, Ordering::Relaxed);
+        *self.role_since.lock() = Some(Instant::now());
     }
 
     /// Counts the brokers in sync, including this one.
@@ -49,26 +77,40 @@ impl InSync {
         self.count.load(Ordering::Relaxed).max(1)
     }
 
-    /// Returns how many brokers must have a message with these properties before it is acknowledged. `None` means
-    /// that this one is enough, as in every role except `SYNC_MASTER`.
+    /// Returns what a message with these properties needs before it is acknowledged.
     ///
     /// As in RocketMQ, this applies to messages from producers and to commits of transactions. Messages that
     /// consumers send back, and delayed and timer messages that fall due, are stored with `WAIT=false`.
     ///
     /// # Errors
     /// When too few brokers are in sync. The message must not be stored then.
-    pub fn demand(&self, config: &BrokerConfig, properties: &str) -> Result<Option<usize>, Error> {
+    pub fn demand(&self, node: &Node, properties: &str) -> Result<Demand, Error> {
+        let config = node.config();
         let Some(rule) = config.in_sync_rule() else {
-            return Ok(None);
+            return Ok(Demand::Nothing);
         };
         if find_property(properties, PROPERTY_WAIT_STORE_MSG_OK) == Some("false") {
-            return Ok(None);
+            return Ok(Demand::Nothing);
         }
-        let Some(needed) = brokers_needed(rule, self.brokers()) else {
-            let text = "in-sync replicas not enough";
-            return Err(Error::new(Cause::NotEnoughReplicas, text));
-        };
-        Ok(usize::try_from(needed).ok().filter(|needed| *needed > 1))
+        let needed = brokers_needed(rule, self.brokers()).ok_or_else(too_few_in_sync)?;
+        if needed > 1 {
+            return Ok(Demand::Brokers(needed as usize));
+        }
+        if !rule.needs_slave || node.other_members().is_empty() {
+            return Ok(Demand::Nothing);
+        }
+        // A broker that has just become the master has yet to hear from its slaves.
+        let timeout = Duration::from_millis(config.ha.slave_timeout_ms);
+        Ok(
+            match self
+                .role_since
+                .lock()
+                .is_some_and(|since| since.elapsed() < timeout)
+            {
+                true => Demand::Brokers(2),
+                false => Demand::AbsentSlave,
+            },
+        )
     }
 
     /// Calls `done` once enough brokers have the message, or with false if the slaves take too long.
@@ -225,7 +267,11 @@ mod tests {
 
     #[test]
     fn nothing_is_stored_when_too_few_are_in_sync_to_confirm_it() {
-        let rule = |wanted, least| InSyncRule { wanted, least };
+        let rule = |wanted, least| InSyncRule {
+            wanted,
+            least,
+            needs_slave: false,
+        };
         assert_eq!(brokers_needed(rule(2, 2), 1), None);
         assert_eq!(brokers_needed(rule(2, 2), 3), Some(2));
         assert_eq!(brokers_needed(rule(2, 1), 1), Some(1));

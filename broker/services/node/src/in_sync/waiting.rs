@@ -78,6 +78,8 @@ pub struct InSync {
     progress: Mutex<Progress>,
     /// Number of brokers in sync, including this one.
     pub(super) count: AtomicU32,
+    /// When the role of this broker has last changed.
+    pub(super) role_since: Mutex<Option<Instant>>,
     /// Notified when this broker may have become a `SYNC_MASTER`.
     pub(super) begins: Notify,
     /// Notified when a silent slave answers again.

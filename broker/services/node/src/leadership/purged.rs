@@ -76,7 +76,8 @@ fn has_expired(node: &Node, topic: &str) -> bool {
     let mut rolls = node.consensus.checkpoints().rolls().into_iter();
     let first = rolls.find(|roll| roll.physical_offset >= begin);
     let has_expired = first.is_some_and(|roll| roll.last_store_timestamp_ms <= expired_ms);
-    has_expired && !node.machine.state().may_outlive_log(topic)
+    let unread_ms = node.config().retention.unread.ms();
+    has_expired && !node.machine.state().may_outlive_log(topic, unread_ms)
 }
 
 /// Returns whether an offset that a search by time has found is the first of its queue only in this leader's log.

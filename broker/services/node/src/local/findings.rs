@@ -10,12 +10,16 @@ pub enum Finding {
     ArchiveDamaged,
     /// Another group has this broker name at the name servers.
     NameTaken,
-    /// The disk is filling up with messages that consumers are still owed.
+    /// This node leads, and a backlog has used half of the time until sends are refused for it.
     UnreadAtRisk,
     /// Another voter has messages that consumers wait for, and this node does not.
     BacklogMissing,
     /// This node leads, and has no quorum without voters whose disks take no messages.
     QuorumFull,
+    /// The same for voters that have no more than their reserve.
+    QuorumAtReserve,
+    /// This node leads, and refuses the sends to some topics for their backlogs.
+    TopicsRefused,
 }
 
 /// The findings that hold at present.

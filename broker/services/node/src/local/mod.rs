@@ -1,6 +1,7 @@
 //! This node of the Raft group: its configuration, its replicated data, the way to change them, and the disk
 //! below. It knows nothing of clients. Every service is built on it.
 
+pub mod backlogs;
 mod branch;
 pub mod capacity;
 pub mod disk_queue;
@@ -81,6 +82,7 @@ pub struct Node {
     pub backlog_reads: DiskQueue,
     /// What background tasks have found wrong.
     pub findings: Findings,
+    pub backlogs: backlogs::Backlogs,
     /// Describes what the archive has beyond this log, while no leader is there to provide it.
     pub archive_beyond_log: watch::Sender<Option<String>>,
     peak_capacity: capacity::PeakCapacity,
@@ -124,6 +126,7 @@ impl Node {
             cold_reads: DiskQueue::for_cold_reads(),
             backlog_reads: DiskQueue::for_backlog_reads(),
             findings: Findings::default(),
+            backlogs: backlogs::Backlogs::default(),
             archive_beyond_log: watch::Sender::new(None),
             peak_capacity: capacity::PeakCapacity::default(),
             losses: losses::Losses::default(),
@@ -319,7 +322,16 @@ impl Node {
         !self.findings.has(Finding::QuorumFull) && self.has_room_for_message(bytes)
     }
 
-    /// The same for this node's disk alone.
+    /// Whether there is room for a message with which consumers make progress: a retry, a dead letter, a due timer or the
+    /// commit of a transaction. Without those, a full disk could stay full for good.
+    pub fn accepts_progress(&self, bytes: usize) -> bool {
+        let wanted = self.proposer.waiting_bytes() + bytes;
+        self.accepts_message(bytes)
+            || !self.findings.has(Finding::QuorumAtReserve)
+                && self.disk.is_above_reserve(self.machine.log(), wanted)
+    }
+
+    /// Like [`Self::accepts_message`], for this node's disk alone.
     pub fn has_room_for_message(&self, bytes: usize) -> bool {
         let waiting = self.proposer.waiting_bytes();
         self.disk

@@ -19,9 +19,11 @@ impl Node {
         let full = if is_follower {
             "the disk is full or has no free inodes, so this broker may fall behind, and cannot stand in for one that \
              fails; free some space, or enlarge it"
+        } else if self.config().retention.clean_forcibly {
+            "the disk is full or has no free inodes, so new messages are refused; free some space, or enlarge it"
         } else {
-            "the disk is full or has no free inodes, so new messages are refused and delayed ones wait; free some \
-             space, or enlarge it"
+            "the disk is full or has no free inodes, so new messages are refused; free some space, or enlarge it. \
+             cleanFileForciblyEnable=false keeps consumed messages until they expire"
         };
         let checks = [
             (
@@ -101,8 +103,8 @@ impl Node {
             (
                 self.findings.has(Finding::UnreadAtRisk),
                 Reason::UnreadAtRisk,
-                "the disk is filling up with unread messages, so the oldest of the largest backlogs may be deleted; let \
-                 the consumers catch up, or enlarge the disk. `raftmq topic usage` shows who holds a topic",
+                "the disk is filling up with unread messages, so sends to their topics are refused, or soon will be; \
+                 `raftmq health` names the backlogs, and what helps",
             ),
             (
                 !missing.is_empty(),

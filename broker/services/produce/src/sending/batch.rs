@@ -4,6 +4,7 @@ use raftmq_node::{
     Node,
     access::Caller,
     error::{Cause, Error},
+    in_sync::Demand,
 };
 use raftmq_remoting::{
     batch::contents,
@@ -94,9 +95,9 @@ pub(super) fn prepare(
             .sum(),
         topic: shared.topic,
         recall_handle: None,
-        is_delayed: false,
+        detour: None,
         is_batch: true,
-        replicas: None,
+        demand: Demand::Nothing,
     };
     Ok(Prepared::new(command, summary))
 }

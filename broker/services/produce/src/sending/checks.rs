@@ -6,6 +6,7 @@ use raftmq_config::BrokerConfig;
 use raftmq_host::process::random_number;
 use raftmq_node::{
     Node,
+    access::{Action, Caller, Permission},
     error::{Cause, Error},
     local::findings::Finding,
 };
@@ -36,7 +37,7 @@ pub(super) fn check_drain(
     topic: &str,
 ) -> Result<(), Error> {
     let is_closed = drain == Some(Drain::Closed);
-    if !is_closed || name::is_retry_topic(topic) || name::is_dlq_topic(topic) {
+    if !is_closed || is_of_consumers(topic) {
         return Ok(());
     }
     // Clients that are forbidden to send try another broker name.
@@ -65,11 +66,57 @@ pub(super) fn check_broker(node: &Node) -> Result<(), Error> {
     Ok(())
 }
 
-/// Refuses a message of `bytes` bytes when the disk is too full, as RocketMQ does.
-pub(crate) fn check_disk(node: &Node, bytes: usize) -> Result<(), Error> {
-    if node.accepts_message(bytes) {
+/// Whether only consumers send to a topic: what they could not process.
+fn is_of_consumers(topic: &str) -> bool {
+    name::is_retry_topic(topic) || name::is_dlq_topic(topic)
+}
+
+/// Refuses a send of `bytes` bytes when the disk is too full, as RocketMQ does.
+pub(super) fn check_disk(node: &Node, topic: &str, bytes: usize) -> Result<(), Error> {
+    match node.accepts_message(bytes) || is_of_consumers(topic) && node.accepts_progress(bytes) {
+        true => Ok(()),
+        false => Err(disk_is_full(node)),
+    }
+}
+
+/// The same for a message with which consumers make progress.
+pub(crate) fn check_reserve(node: &Node, bytes: usize) -> Result<(), Error> {
+    match node.accepts_progress(bytes) {
+        true => Ok(()),
+        false => Err(disk_is_full(node)),
+    }
+}
+
+/// Refuses a send that would add to a backlog that has all the space that it may take. Its message waits in the topic
+/// `detour` first, if that is given.
+pub(super) fn check_backlog(
+    node: &Node,
+    caller: &Caller,
+    topic: &str,
+    detour: Option<&str>,
+) -> Result<(), Error> {
+    if !node.findings.has(Finding::TopicsRefused) || is_of_consumers(topic) {
         return Ok(());
     }
+    let mut topics = [topic].into_iter().chain(detour);
+    let Some(mut trouble) = topics.find_map(|topic| node.backlogs.refusal(topic)) else {
+        return Ok(());
+    };
+    if !trouble.group.is_empty() && !caller.may(Permission::group(Action::Get, &trouble.group)) {
+        trouble.group.clear();
+        // The topics of retries and dead letters have the group's name.
+        if trouble.topic != topic {
+            trouble.topic.clear();
+        }
+    }
+    node.metrics.requests.disk_full_total.inc();
+    let (cause, remedy) = (trouble.cause(), trouble.remedy());
+    let text =
+        format!("the disk has no room for this message to {topic}, because {cause}; {remedy}");
+    Err(Error::new(Cause::NoRoomForMessages, text))
+}
+
+fn disk_is_full(node: &Node) -> Error {
     node.metrics.requests.disk_full_total.inc();
     let used = f64::from(node.disk.used_percent()) / 100.0;
     let elsewhere = match node.findings.has(Finding::QuorumFull) {
@@ -81,7 +128,7 @@ pub(crate) fn check_disk(node: &Node, bytes: usize) -> Result<(), Error> {
          disk is full [CL: {used:5.2} CQ: {used:5.2} INDEX: {used:5.2}], messages are put to the \
          slave, message store has been shut down, etc.{elsewhere}"
     );
-    Err(Error::new(Cause::NoRoomForMessages, text))
+    Error::new(Cause::NoRoomForMessages, text)
 }
 
 /// The topic settings a send is checked against, copied so that the state is locked only briefly.

@@ -2,11 +2,19 @@
 
 use std::net::SocketAddr;
 
-use raftmq_node::{Node, error::Error};
+use raftmq_node::{
+    Node,
+    access::{Caller, Listener},
+    error::Error,
+    in_sync::{Demand, too_few_in_sync},
+};
 use raftmq_remoting::{message::MessageRecord, name};
 use raftmq_state::EncodedCommand;
 
-use super::{ProduceService, checks::illegal};
+use super::{
+    ProduceService,
+    checks::{check_backlog, illegal},
+};
 use crate::{
     arrivals::Announcement,
     dedup::Keys,
@@ -47,6 +55,30 @@ impl Prepared {
         }
     }
 
+    /// Makes the checks that depend on how the message is stored, and notes what it needs of the slaves.
+    pub(super) fn admit(
+        &mut self,
+        node: &Node,
+        (caller, topic): (&Caller, &str),
+        demand: Demand,
+    ) -> Result<(), Error> {
+        let Summary {
+            messages, detour, ..
+        } = self.summary;
+        // A recall stores no message.
+        if messages > 0 {
+            check_backlog(node, caller, topic, detour)?;
+        }
+        // Told that the message is stored without a slave, these clients would send it again or roll it back.
+        let takes_it_for_failure =
+            caller.listener == Listener::Grpc || detour == Some(name::TRANSACTION_HALF_TOPIC);
+        if demand == Demand::AbsentSlave && takes_it_for_failure {
+            return Err(too_few_in_sync());
+        }
+        self.summary.demand = demand;
+        Ok(())
+    }
+
     /// Reserves places in the next entry for the pops that wait for this message.
     pub(super) fn announce(&self, service: &ProduceService) -> Announcement {
         let (topic, bytes) = (self.summary.topic.as_str(), self.summary.bytes);
@@ -71,11 +103,10 @@ pub(super) struct Summary {
     pub topic: String,
     /// Handle for recalling the message while it waits for its delivery time.
     pub recall_handle: Option<String>,
-    /// Whether the message has a delay level.
-    pub is_delayed: bool,
+    /// The system topic in which the message waits first, if any.
+    pub detour: Option<&'static str>,
     pub is_batch: bool,
-    /// Number of brokers that must have the message before it is acknowledged, if more than one.
-    pub replicas: Option<usize>,
+    pub demand: Demand,
 }
 
 /// Encodes one message, redirected to the schedule or timer topic if it is delayed.
@@ -120,9 +151,15 @@ pub(super) fn prepared(
         bytes: record.encoded_bytes(),
         topic,
         recall_handle: None,
-        is_delayed: record.topic == name::SCHEDULE_TOPIC,
+        detour: [
+            name::SCHEDULE_TOPIC,
+            name::TIMER_TOPIC,
+            name::TRANSACTION_HALF_TOPIC,
+        ]
+        .into_iter()
+        .find(|one| *one == record.topic),
         is_batch: false,
-        replicas: None,
+        demand: Demand::Nothing,
     };
     Prepared::new(command, summary)
 }

@@ -247,7 +247,7 @@ impl ProduceService {
 
 fn check_room(node: &Node) -> Result<(), Error> {
     check_broker(node)?;
-    match node.accepts_message(BYTES_MAX) {
+    match node.accepts_progress(BYTES_MAX) {
         true => Ok(()),
         false => Err(Error::disk_full()),
     }

@@ -50,6 +50,8 @@ pub struct Sent {
     pub recall_handle: Option<String>,
     /// Whether too few slaves have confirmed the message in time. It is stored all the same.
     pub slaves_timed_out: bool,
+    /// Whether the message is stored without a slave, because none is in sync.
+    pub lacks_slave: bool,
 }
 
 /// Where the messages of a send are.

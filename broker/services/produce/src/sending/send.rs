@@ -10,7 +10,7 @@ use raftmq_node::{
     access::{Authorized, Caller, Listener, Operation},
     autocreate::ensure_topic_for_send,
     error::{Cause, Error},
-    in_sync::Wanted,
+    in_sync::{Demand, Wanted},
     leadership::router::Attempt,
     lookup,
     names::layout::{self, Sender},
@@ -99,7 +99,7 @@ impl ProduceService {
         let outcome = ticket.of_client(client).submit(&self.node, command);
         announcement.send();
         let outcome = outcome.await;
-        let wanted = Wanted::of(summary.replicas, &outcome, started);
+        let wanted = Wanted::of(summary.demand.brokers(), &outcome, started);
         let mut result = self.complete(summary, outcome);
         if let (Ok(sent), Some(wanted)) = (&mut result, wanted) {
             sent.slaves_timed_out = !self.in_sync.held(&self.node, wanted).await;
@@ -214,7 +214,7 @@ impl ProduceService {
         let owner = Arc::clone(owner);
         ticket.of_client(client).proposal(command, move |outcome| {
             let service = O::as_ref(&owner);
-            let wanted = Wanted::of(summary.replicas, &outcome, started);
+            let wanted = Wanted::of(summary.demand.brokers(), &outcome, started);
             match (service.complete(summary, outcome), wanted) {
                 (Ok(mut sent), Some(wanted)) => {
                     let owner = Arc::clone(&owner);
@@ -256,10 +256,11 @@ impl ProduceService {
                 (stored, property(PROPERTY_UNIQ_KEY).map(str::to_owned))
             }
         };
-        let slaves_timed_out = match Wanted::of_applied(summary.replicas, &self.node, started) {
-            Some(wanted) => !self.in_sync.held(&self.node, wanted).await,
-            None => false,
-        };
+        let slaves_timed_out =
+            match Wanted::of_applied(summary.demand.brokers(), &self.node, started) {
+                Some(wanted) => !self.in_sync.held(&self.node, wanted).await,
+                None => false,
+            };
         Ok(Sent {
             queue_id: real_queue_id
                 .and_then(|id| id.parse().ok())
@@ -268,6 +269,7 @@ impl ProduceService {
             unique_key,
             recall_handle: recall_handle(&self.node, first),
             slaves_timed_out,
+            lacks_slave: summary.demand == Demand::AbsentSlave,
         })
     }
 
@@ -322,7 +324,7 @@ impl ProduceService {
     ) -> Result<Preparation, Error> {
         let (node, peer) = (&self.node, caller.address);
         let config = node.config();
-        checks::check_disk(node, request.body.len())?;
+        checks::check_disk(node, request.topic, request.body.len())?;
         checks::check_name_is_ours(node)?;
         checks::check_name(request.topic)?;
         let (queues, has_window, drained) = {
@@ -365,13 +367,13 @@ impl ProduceService {
         if queues.is_parent {
             lite::check(node, request)?;
         }
-        let replicas = self.in_sync.demand(&config, request.properties)?;
+        let demand = self.in_sync.demand(node, request.properties)?;
         let mut preparation = match request.is_batch {
             true => Preparation::Ready(batch::prepare(node, request, queue_id, caller)?),
             false => self.prepare_single(&config, request, queue_id, queues.write, caller)?,
         };
         if let Preparation::Ready(prepared) = &mut preparation {
-            prepared.summary.replicas = replicas;
+            prepared.admit(node, (caller, request.topic), demand)?;
             prepared.client = Some(peer);
             if has_window {
                 prepared.keys = Keys::of(request.topic, &prepared.command)?;
@@ -415,7 +417,7 @@ impl ProduceService {
             }
         };
         self.stats.message_stored(&summary.topic, messages, bytes);
-        if summary.is_delayed {
+        if summary.detour == Some(name::SCHEDULE_TOPIC) {
             self.stats.message_delayed(bytes);
         }
         let requests = &self.node.metrics.requests;
@@ -427,6 +429,7 @@ impl ProduceService {
             unique_key: summary.unique_key,
             recall_handle: summary.recall_handle,
             slaves_timed_out: false,
+            lacks_slave: summary.demand == Demand::AbsentSlave,
         })
     }
 

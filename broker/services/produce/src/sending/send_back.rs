@@ -59,7 +59,7 @@ impl ProduceService {
         };
         let to_read = Permission::topic(Action::Subscribe, guard);
         request.caller().require(to_read)?;
-        if !node.accepts_message(message.body.len()) {
+        if !node.accepts_progress(message.body.len()) {
             // RocketMQ's wording when its store refuses a message; the consumer keeps it.
             return Err(Error::new(
                 Cause::NoRoomForMessages,

@@ -282,8 +282,8 @@ impl Due {
         self.count = Some(index.len());
         let bytes = i64::try_from(index.file_bytes()).unwrap_or(i64::MAX);
         metrics.index_bytes.set(bytes);
-        // A full disk accepts no messages, so these are late. Check again after the usual interval.
-        if !serving || !node.accepts_message(DELIVER_BYTES_MAX) {
+        // A disk at its reserve accepts no messages, so these are late. Check again after the usual interval.
+        if !serving || !node.accepts_progress(DELIVER_BYTES_MAX) {
             return Ok(Found::Nothing(None));
         }
         let due = self.first_due(node.clock.now_ms(), delivered, messages_max)?;

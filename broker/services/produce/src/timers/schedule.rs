@@ -57,8 +57,8 @@ fn check_interval(node: &Node) -> Duration {
 async fn deliver_all(node: &Arc<Node>, damaged: &mut DamagedPlaces) -> bool {
     let mut has_more = false;
     for level in 1..=levels(node) {
-        // A full disk accepts no messages, so these are late.
-        if !node.is_serving() || !node.accepts_message(DELIVER_BYTES_MAX) {
+        // A disk at its reserve accepts no messages, so these are late.
+        if !node.is_serving() || !node.accepts_progress(DELIVER_BYTES_MAX) {
             return false;
         }
         has_more |= deliver_due(node, level, damaged).await;
@@ -84,17 +84,6 @@ pub fn waiting_messages(state: &State) -> u64 {
             queue.next_offset.saturating_sub(delivered)
         })
         .sum()
-}
-
-/// Returns queue number and first undelivered offset of each delay level with waiting messages.
-pub fn waiting_from(state: &State) -> Vec<(u32, u64)> {
-    let queues = state.topic(SCHEDULE_TOPIC).map(|topic| &topic.queues);
-    let levels = (1..).zip(queues.into_iter().flatten());
-    let waiting = levels.filter_map(|(level, queue)| {
-        let delivered = state.schedule.get(level);
-        (delivered < queue.next_offset).then_some((queue.number, delivered))
-    });
-    waiting.collect()
 }
 
 /// The contents of one delivery command.

@@ -337,8 +337,8 @@ async fn give_up(
     record: Option<MessageRecord>,
 ) -> bool {
     let bytes = record.as_ref().map_or(0, |record| record.body.len());
-    if record.is_some() && !node.accepts_message(bytes) {
-        // A full disk accepts no messages, so the half message stays.
+    if record.is_some() && !node.accepts_progress(bytes) {
+        // A disk at its reserve accepts no messages, so the half message stays.
         return false;
     }
     // Identifies the half message if an administrator has it checked again.

@@ -30,7 +30,7 @@ use super::{
 use crate::{
     dedup::{self, Keys, Verdict},
     sending::{
-        checks::{check_disk, illegal},
+        checks::{check_reserve, illegal},
         half::immunity_ms,
     },
     timers::delay::detour,
@@ -209,10 +209,11 @@ impl TransactionService {
         let deduplicated = has_window.then(|| real_topic(&half).to_owned());
         let whole = match resolution {
             Resolution::Commit => {
-                check_disk(node, half.body.len())?;
+                check_reserve(node, half.body.len())?;
                 replicas = self
                     .in_sync
-                    .demand(&node.config(), half.properties.as_str())?;
+                    .demand(node, half.properties.as_str())?
+                    .brokers();
                 Some(whole(node, half, half_offset)?)
             }
             _ => {

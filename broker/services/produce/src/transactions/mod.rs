@@ -28,6 +28,7 @@ pub use self::{
     hanging::{HangWatch, Hanging},
     list::ListTransactions,
     resume::ResumeCheck,
+    undecided::first_copy,
 };
 use crate::dedup::Dedup;
 

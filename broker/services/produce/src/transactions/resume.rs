@@ -15,7 +15,7 @@ use raftmq_state::{EncodedCommand, Reject, Reply};
 
 use super::{TransactionService, records::real_topic};
 use crate::sending::{
-    checks::{check_disk, illegal},
+    checks::{check_reserve, illegal},
     half::{check_is_enabled, immunity_ms},
 };
 
@@ -62,7 +62,7 @@ impl TransactionService {
     /// `None` if the transaction has been ended or opened again since it was given up.
     pub(super) async fn reopen(&self, mut record: MessageRecord) -> Result<Option<u64>, Error> {
         let node = &self.node;
-        check_disk(node, record.body.len())?;
+        check_reserve(node, record.body.len())?;
         record.topic = TRANSACTION_HALF_TOPIC.to_owned();
         record.queue_id = 0;
         record.queue_offset = 0;

@@ -16,7 +16,7 @@ pub(super) fn original_address(copy: &MessageRecord) -> u64 {
 
 /// Returns the number of the queue with the copies, and the first offset at which one of an undecided transaction can be.
 /// Returns `None` if no transaction is given up and undecided. May wait for the disk.
-pub(super) fn first_copy(node: &Node) -> Result<Option<(u32, u64)>, StoreError> {
+pub fn first_copy(node: &Node) -> Result<Option<(u32, u64)>, StoreError> {
     let find = |state: &State| {
         let queue = state.topic(TRANSACTION_CHECK_MAX_TOPIC)?.queues.first()?;
         Some((queue.number, state.half_messages.first_given_up()?))

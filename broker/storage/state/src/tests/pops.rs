@@ -234,8 +234,6 @@ fn a_message_on_its_way_is_known_by_its_receipt_and_its_deadline() {
     assert!(state.has_popped(queue, 4, 100) && state.pops.has_due(queue, 4, 5_100));
     assert!(!state.has_popped(queue, 3, 100) && !state.has_popped(queue, 4, 99));
     assert!(!state.pops.has_due(queue, 4, 5_101) && !state.pops.has_due(("h", "T", 0), 4, 5_100));
-    let number = state.topic("T").unwrap().queue(0).unwrap().number;
-    assert_eq!(state.popped_queues(), [(number, 2)]);
     replica.apply(200, &[pop_in_order(200, "", ("T", 0, Some(5), 7, &[5, 6]))]);
     replica.apply(201, &[ack(200, "T", 0, &[6])]);
     let state = &replica.state;

@@ -198,7 +198,7 @@ pub fn forget_beginning(group: &str, topic: &str) -> Command {
 pub(super) fn forget_obsolete(state: &State, expired_ms: u64) -> Vec<Command> {
     let obsolete = all(state).filter(|(group, topic, record)| {
         let is_deleted = state.group(group).is_none() || state.topic(topic).is_none();
-        is_deleted || (record.time_ms < expired_ms && !state.may_outlive_log(topic))
+        is_deleted || (record.time_ms < expired_ms && !state.may_outlive_log(topic, None))
     });
     obsolete
         .map(|(group, topic, _)| forget_beginning(group, topic))

@@ -1,0 +1,133 @@
+//! Where the consumer groups stand in each queue, and for how long they keep what they have not consumed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use raftmq_groups::clients::subscriptions;
+use raftmq_node::Node;
+use raftmq_remoting::name;
+use raftmq_replica::{
+    lag::{self, unbegun_lite_topics},
+    machine::Machine,
+};
+use raftmq_state::State;
+
+/// Where a consumer group continues in a queue.
+#[derive(Clone, Debug)]
+pub(super) struct GroupCursor {
+    pub(super) group: Arc<str>,
+    pub(super) next: u64,
+    /// The offsets that the group has popped and not acknowledged; the lowest comes first.
+    pub(super) popped: Vec<u64>,
+    /// Up to which age messages that the group has not consumed are retained. Unit: ms.
+    pub(super) unread_ms: Option<u64>,
+}
+
+/// The positions of the consumer groups in all queues.
+#[derive(Debug, Default)]
+pub(super) struct GroupCursors {
+    /// By the number of their queue.
+    of_queues: BTreeMap<u32, Vec<GroupCursor>>,
+    /// The topics whose readers are known: consumer groups with offsets, groups that broadcast, or none by design.
+    tracked: BTreeSet<String>,
+}
+
+impl GroupCursors {
+    /// May read the disk.
+    pub(super) fn of_topics(node: &Node, is_wanted: impl Fn(&str) -> bool) -> Self {
+        let (machine, config, mut cursors) = (&*node.machine, node.config(), Self::default());
+        let default_ms = config.retention.unread.ms();
+        cursors.tracked = subscriptions::broadcast_topics(&machine.state());
+        cursors.tracked.extend([
+            name::TRACE_TOPIC.to_owned(),
+            config.trace_topic_name.clone(),
+            name::reply_topic(&config.cluster_name),
+        ]);
+        let groups = lag::groups(&machine.state());
+        for group in groups.into_iter().map(Arc::<str>::from) {
+            let mut topics = BTreeSet::from_iter(lag::topics_of(machine, &group));
+            // Committed offsets count too, so one consumer that broadcasts by mistake does not unprotect the group's
+            // backlog.
+            topics.extend(
+                machine
+                    .state()
+                    .offsets
+                    .topics_of_group(&group)
+                    .map(str::to_owned),
+            );
+            for topic in topics.into_iter().filter(|topic| is_wanted(topic)) {
+                let unread_ms = machine.state().unread_ms((&group, &topic), default_ms);
+                for (queue, (next, popped)) in group_offsets(machine, &group, &topic) {
+                    let cursor = GroupCursor {
+                        group: Arc::clone(&group),
+                        next,
+                        popped,
+                        unread_ms,
+                    };
+                    cursors.of_queues.entry(queue).or_default().push(cursor);
+                }
+                cursors.tracked.insert(topic);
+            }
+        }
+        cursors
+    }
+
+    /// Moves each group over the messages that it has passed without a commit (`passed.rs`).
+    pub(super) fn with_passed(mut self, node: &Node) -> Self {
+        for ((group, queue), passed) in node.backlogs.passed.load().iter() {
+            let cursors = self.of_queues.get_mut(queue).into_iter().flatten();
+            for cursor in cursors.filter(|one| *one.group == **group && one.next == passed.start) {
+                cursor.next = passed.end;
+            }
+        }
+        self
+    }
+
+    pub(super) fn of(&self, queue: u32) -> &[GroupCursor] {
+        self.of_queues.get(&queue).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn tracks(&self, topic: &str) -> bool {
+        self.tracked.contains(topic)
+    }
+}
+
+/// Returns, by the number of each queue of `topic` that `group` has to consume, the next offset, and the popped offsets.
+fn group_offsets(machine: &Machine, group: &str, topic: &str) -> BTreeMap<u32, (u64, Vec<u64>)> {
+    let queues = lag::queues_of(machine, group, topic);
+    let unbegun = unbegun_lite_topics(machine, group, topic);
+    let state = machine.state();
+    let mut cursors =
+        BTreeMap::from_iter(unbegun.into_iter().map(|queue| (queue, (0, Vec::new()))));
+    for (queue_id, queue) in (0..).zip(queues) {
+        let next = queue.committed.unwrap_or(0);
+        let popped = state.pops.offsets_in(group, topic, queue_id).collect();
+        cursors.insert(queue.number, (next, popped));
+    }
+    let hidden = hidden_queues(&state, group, topic);
+    drop(state);
+    // The lag of a hidden queue goes by the messages that can be read here, and so misses islands.
+    for (queue, committed) in hidden {
+        let (first, end) = machine.index().bounds(queue);
+        let (next, _) = (cursors.entry(queue)).or_insert((committed.unwrap_or(end), Vec::new()));
+        if committed.is_none() && *next <= first {
+            *next = 0;
+        }
+    }
+    cursors
+}
+
+/// Returns the number of each queue that consumers are not told of, with the group's committed offset.
+fn hidden_queues(state: &State, group: &str, topic: &str) -> Vec<(u32, Option<u64>)> {
+    let Some(found) = state.topic(topic) else {
+        return Vec::new();
+    };
+    let hidden = (0..)
+        .zip(&found.queues)
+        .filter(|(id, _)| *id >= found.config.read_queue_nums);
+    hidden
+        .map(|(id, queue)| (queue.number, state.consumer_offset(group, topic, id)))
+        .collect()
+}

@@ -1,0 +1,41 @@
+//! What retention has found out about backlogs, for sends, reports and its own next survey.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use arc_swap::ArcSwap;
+use raftmq_telemetry::health::BacklogTrouble;
+
+/// The leader's judgement of the backlogs that fill the disks.
+#[derive(Debug, Default)]
+pub struct Outlook {
+    /// The most urgent first.
+    pub troubles: Vec<BacklogTrouble>,
+    /// The topics that take no sends, each with the reason. Delayed and transactional sends are listed under the system
+    /// topics in which they wait.
+    pub refused: BTreeMap<String, BacklogTrouble>,
+}
+
+/// By consumer group and number of a queue, the offsets from its committed one on that none of its filters selects.
+pub type Passed = BTreeMap<(String, u32), Range<u64>>;
+
+#[derive(Debug, Default)]
+pub struct Backlogs {
+    /// Empty unless this node leads.
+    pub outlook: ArcSwap<Outlook>,
+    pub passed: ArcSwap<Passed>,
+}
+
+impl Backlogs {
+    /// Returns why sends to a topic are refused, if they are.
+    pub fn refusal(&self, topic: &str) -> Option<BacklogTrouble> {
+        self.outlook.load().refused.get(topic).cloned()
+    }
+
+    pub fn troubles(&self) -> Vec<BacklogTrouble> {
+        self.outlook.load().troubles.clone()
+    }
+
+    pub fn set_outlook(&self, outlook: Outlook) -> Arc<Outlook> {
+        self.outlook.swap(Arc::new(outlook))
+    }
+}
