@@ -286,11 +286,31 @@ fn a_backlog_stays_at_a_follower_whose_log_another_program_has_crowded_out() {
 }
 
 #[test]
-fn a_backlog_without_room_at_a_quorum_is_cut_alike_at_all_members() {
+fn a_backlog_without_room_at_a_quorum_stays_and_its_topic_waits() {
     let (mut cluster, ..) = crowded_group(2);
-    let unread = beginnings(&mut cluster, UNREAD);
-    assert!(unread[0] > 0 && unread == [unread[0]; 3], "{unread:?}");
-    assert!(unread[0] < 114, "what fits into the open segment stays");
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+    assert_eq!(send(&mut cluster, UNREAD), Outcome::Refused);
+    consume_all(&mut cluster, 114);
+}
+
+/// Commits the end of the queue with the backlog, after which its topic must take messages again.
+fn consume_all(cluster: &mut Cluster, end: u64) {
+    let committed = with_client(cluster, async move |mut client, broker| {
+        client.commit(&broker, (0, UNREAD), end).await
+    });
+    assert_eq!(committed, Outcome::Done(()));
+    cluster.step_until(PATIENCE_MS, |_| false);
+    assert_eq!(send(cluster, BUSY), Outcome::Done(()));
+}
+
+/// Sends messages that nobody reads, and returns how many were stored.
+fn pile_up(cluster: &mut Cluster, count: usize) -> u64 {
+    let mut stored = 0;
+    for _ in 0..count {
+        stored += u64::from(send(cluster, UNREAD) == Outcome::Done(()));
+        cluster.step_until(400, |_| false);
+    }
+    stored
 }
 
 #[test]
@@ -364,18 +384,20 @@ fn a_power_cut_after_a_purge_does_not_cost_the_older_copies() {
 }
 
 #[test]
-fn one_larger_disk_does_not_stop_a_group_at_a_backlog_that_fills_the_others() {
-    let (mut cluster, leads, _) = group(9);
+fn a_backlog_is_refused_before_it_fills_the_smaller_disks_of_a_quorum() {
+    let (mut cluster, leads, followers) = group(9);
     fill_to(&cluster, leads, 10);
-    let mut stored = 0;
-    for _ in 0..1_000 {
-        stored += usize::from(send(&mut cluster, UNREAD) == Outcome::Done(()));
-        cluster.step_until(400, |_| false);
-    }
-    // Twice what a follower can hold.
-    assert!(stored > 800, "{stored}");
-    let unread = beginnings(&mut cluster, UNREAD);
-    assert!(unread[0] > 0 && unread == [unread[0]; 3], "{unread:?}");
+    let stored = pile_up(&mut cluster, 400);
+    // A follower holds about 350.
+    assert!((100..250).contains(&stored), "{stored}");
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+    assert!(problem(&cluster, leads, "UnreadAtRisk").is_some());
+    assert_eq!(
+        followers.map(|at| problem(&cluster, at, "DiskFull")),
+        [None, None]
+    );
+    consume_all(&mut cluster, 14 + stored);
+    assert_eq!(problem(&cluster, leads, "UnreadAtRisk"), None);
 }
 
 #[test]
@@ -446,15 +468,12 @@ fn a_member_that_is_down_does_not_count_as_one_with_room() {
 }
 
 #[test]
-fn a_voter_of_a_group_with_equal_disks_can_be_removed_while_the_backlog_is_cut() {
+fn a_voter_of_a_group_with_equal_disks_can_be_removed_while_a_backlog_is_refused() {
     let (mut cluster, ..) = group(9);
-    for _ in 0..600 {
-        send(&mut cluster, UNREAD);
-        cluster.step_until(400, |_| false);
-    }
+    assert!(pile_up(&mut cluster, 300) < 300);
     let leads = leader(&cluster).unwrap();
-    assert!(beginning(&mut cluster, leads, UNREAD) > 0);
     assert_eq!(remove(&mut cluster, (leads + 1) % 3, false), Ok(()));
+    assert_eq!(beginning(&mut cluster, leads, UNREAD), 0);
 }
 
 /// A log that has taken the last byte of a volume is longer than one that stops at the watermark of a larger volume.
@@ -480,14 +499,9 @@ fn a_stuck_follower_with_a_longer_log_does_not_stop_a_leader_with_a_larger_disk(
     let volume = cluster.nodes[stuck].disk().used_bytes() + (256 << 10);
     cluster.nodes[leads].disk().set_quota(Some(volume));
     cluster.step_until(2 * PATIENCE_MS, |_| false);
-    let mut stored = 0;
-    for _ in 0..300 {
-        stored += usize::from(send(&mut cluster, UNREAD) == Outcome::Done(()));
-        cluster.step_until(400, |_| false);
-    }
-    assert!(stored > 240, "{stored}");
-    let kept = 530 + stored as u64 - beginning(&mut cluster, leads, UNREAD);
-    assert!(kept > 300, "{kept}");
+    let firsts = beginnings(&mut cluster, UNREAD);
+    assert!(firsts.iter().all(|first| *first <= 150), "{firsts:?}");
+    consume_all(&mut cluster, 530);
 }
 
 #[test]

@@ -160,6 +160,8 @@ def fill_to_the_watermark(checks, group):
     """Sends messages until they are refused."""
     leader = group.nodes()[group.await_leader()]["address"]
     remoting.create_group(leader, GROUP)
+    # A backlog would be refused before the watermark.
+    remoting.create_topic(leader, "filling", QUEUES, attributes="+retention.time=forever")
     load = e2e.Load(group, "filling", **LOAD)
     client = sender(group)
     with e2e.loads(load):

@@ -30,7 +30,7 @@ TOPIC, QUEUES, GROUP = "classic", 4, "readers"
 GET_CLUSTER = 106
 EXCHANGE_HA_INFO = 906
 GET_HA_STATUS = 907
-FLUSH_SLAVE_TIMEOUT = 12
+SLAVE_NOT_AVAILABLE, FLUSH_SLAVE_TIMEOUT = 11, 12
 PULL_RETRY_IMMEDIATELY = 20
 # sysFlag bits of a pull: long polling is allowed; the request contains the subscription.
 SUSPEND, SUBSCRIPTION = 2, 4
@@ -382,8 +382,14 @@ def sync_master(checks, pair):
     slave.kill()
     master.start(inSyncReplicas=None, slaveTimeout=None)
     master.await_role("LEADER")
-    code = send(master, 15)["code"]
-    checks.check(code == remoting.SUCCESS, "without inSyncReplicas a master without slaves goes on", code)
+    is_told = lambda: send(master, 15)["code"]
+    codes = {is_told()}
+    e2e.await_that("the absent slave", SYNC_TIMEOUT, lambda: codes.add(is_told()) or SLAVE_NOT_AVAILABLE in codes)
+    before, answer = end(), send(master, 16)
+    is_stored = answer["code"] == SLAVE_NOT_AVAILABLE and "msgId" in answer["extFields"] and end() == before + 1
+    checks.check(is_stored and remoting.SUCCESS not in codes, "without its slave, a master stores and says so", answer)
+    half = send(master, 17, "TRAN_MSG\x01true\x02PGROUP\x01P\x02")
+    checks.check("in-sync replicas not enough" in half.get("remark", ""), "it refuses a transaction", half)
     slave.start()
     slave.await_all_of(master)
 
@@ -394,9 +400,9 @@ def promoted(checks, pair, acks):
     master, slave = pair.master, pair.slave
     slave.kill()
     # SYNC_MASTER waits for the slave until it counts as gone.
-    is_alone = lambda: send(master, 99)["code"] == remoting.SUCCESS
+    is_alone = lambda: send(master, 99)["code"] == SLAVE_NOT_AVAILABLE
     e2e.await_that("the master to go on alone", e2e.LEADER_TIMEOUT, is_alone)
-    surplus = [number for number in range(100, 100 + SURPLUS) if send(master, number)["code"] == remoting.SUCCESS]
+    surplus = [number for number in range(100, 100 + SURPLUS) if send(master, number)["code"] == SLAVE_NOT_AVAILABLE]
     reason = slave.refusal(brokerRole="ASYNC_MASTER", brokerId=0)
     checks.check("the master of broker-a is running" in reason, "no second master while the first one runs", reason)
     master.kill()

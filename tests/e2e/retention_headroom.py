@@ -4,7 +4,6 @@
 import concurrent.futures
 import contextlib
 import os
-import re
 import shutil
 import struct
 import time
@@ -186,22 +185,9 @@ def too_late(checks, broker):
         check_whole(checks, client, "Orders", 10, "sends go on once it is consumed, and a small backlog stays")
 
 
-def burst(checks, broker):
-    """The older backlog is the smaller one."""
-    with start(broker, {}) as client:
-        subscribe(client, "Unread")
-        client.send("Unread", *[LARGE] * BACKLOG)
-        for sent in range(2 * (VOLUME_MIB << 20) // len(LARGE)):
-            send(client, "Busy", LARGE)
-            client.commit("G", "Busy", sent // 5)
-        check_whole(checks, client, "Unread", BACKLOG, "a burst costs only the largest backlog messages")
-    named = set(re.findall("deleting the oldest of these topics topics=(.*)", broker.log_of("n1").read_text()))
-    checks.check(named == {'"Busy"'}, "only the topic that has lost messages is named", named)
-
-
 def run(checks):
     cases = [tiny_messages, too_many_tiny_messages, large_segments, former_segments, former_segments_unread]
-    cases += [early_warning, foreign_file, foreign_file_and_restart, too_late, burst]
+    cases += [early_warning, foreign_file, foreign_file_and_restart, too_late]
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = []
         for case in cases:

@@ -28,6 +28,7 @@ LARGE = bytes(200_000)
 # Enough to fill the volume, so that the first segments go.
 MESSAGES = (VOLUME_MIB << 20) // len(LARGE)
 END_TRANSACTION, TOPIC_USAGE = 37, 21112
+BUSY_LITE_TOPIC = "%LMQ%$chat$busy"
 
 
 def send(client, topic, body, properties=None, **fields):
@@ -60,8 +61,9 @@ def far_timer(checks, broker, client):
 def quiet_delay_level(checks, _, client):
     send(client, "Busy", b"quiet", {"DELAY": 17})
     for _ in range(MESSAGES):
-        send(client, "Busy", LARGE, {"DELAY": 18})
-    quiet, busy = (remoting.queue_bounds(client.node["address"], "SCHEDULE_TOPIC_XXXX", queue)[0] for queue in (16, 17))
+        send(client, "Busy", LARGE, {"DELAY": 1})
+        client.commit("G", "Busy", end_of(client, "Busy"))
+    quiet, busy = (remoting.queue_bounds(client.node["address"], "SCHEDULE_TOPIC_XXXX", queue)[0] for queue in (16, 0))
     checks.check(quiet == 0 < busy, "a delay level keeps its message beside one that fills the disk", (quiet, busy))
 
 
@@ -96,7 +98,8 @@ def quiet_lite_topic(checks, _, client):
     address = int(send(client, "chat", b"quiet", {"__LITE_TOPIC": "quiet"})["msgId"][-16:], 16)
     for _ in range(MESSAGES):
         send(client, "chat", LARGE, {"__LITE_TOPIC": "busy"})
-    checks.check(remoting.queue_bounds(client.node["address"], "chat", 0)[0] > 1, "the busy lite topic was cut")
+        client.commit("agents", BUSY_LITE_TOPIC, end_of(client, BUSY_LITE_TOPIC))
+    checks.check(remoting.queue_bounds(client.node["address"], "chat", 0)[0] > 1, "the consumed lite topic was purged")
     found = client.ok(33, {"offset": address, "topic": "chat"})[1]
     checks.check(b"quiet" in found, "a quiet lite topic keeps its message beside a busy one")
 

@@ -3,13 +3,14 @@
 
 A topic that is kept for ever and one that nobody has read yet must stay whole for a stock Java consumer: through a
 failover, at a replaced member, and in a restored clone whose original is deleted. Then the busy topic's consumer stops:
-an alert must come before its backlog is cut, and the small backlog must stay. Needs root.
+an alert must come before its sends are refused, and both backlogs must stay. Needs root.
 """
 
 import contextlib
 import os
 import shutil
 import sys
+import time
 
 import archived
 import cluster as e2e
@@ -38,14 +39,14 @@ class Load:
     """Sends clicks, and one message to each quiet topic after every eighth."""
 
     def __init__(self, group):
-        self.group, self.client, self.sent, self.is_consumed = group, None, set(), True
+        self.group, self.client, self.sent = group, None, set()
 
     def send(self, topic, body, queue=0):
         def attempt():
             try:
                 self.client = self.client or Client(self.group)
                 header = self.client.try_send(topic, body, queueId=queue)
-                if header["code"] == remoting.SUCCESS and topic == "Clicks" and self.is_consumed:
+                if header["code"] == remoting.SUCCESS and topic == "Clicks":
                     self.client.commit("stats", topic, int(header["extFields"]["queueOffset"]) + 1)
                 return header["code"] == remoting.SUCCESS
             except (OSError, remoting.Failed):
@@ -88,14 +89,15 @@ def replace(group, name):
 
 def overflow(checks, group, load):
     """The consumer of the clicks stops."""
-    load.is_consumed, leader = False, group.await_leader()
+    leader = group.await_leader()
     address = group.all_nodes[leader]["address"]
     unread, has_warned = remoting.committed_offset(address, "stats", "Clicks", 0), False
-    while remoting.queue_bounds(address, "Clicks", 0)[0] <= unread:
-        has_warned |= "UnreadAtRisk" in str(group.status(leader).get("problems"))
-        load.write(1)
-    checks.check(has_warned, "the problem UnreadAtRisk comes before unread messages are deleted")
-    load.write(max(VOLUMES_MIB.values()))
+    with Client(group) as client:
+        while "has not consumed" not in client.try_send("Clicks", CLICK).get("remark", ""):
+            has_warned |= "UnreadAtRisk" in str(group.status(leader).get("problems"))
+            time.sleep(0.03)
+    checks.check(has_warned, "the problem UnreadAtRisk comes before sends are refused")
+    checks.check(remoting.queue_bounds(address, "Clicks", 0)[0] <= unread, "the large backlog stays")
     check_whole(checks, group, load, "beside an overflow")
 
 

@@ -16,6 +16,7 @@ from delivery import SOON, Client, bodies, command, gather
 pytestmark = pytest.mark.e2e
 
 DELETE_EXPIRED, SEARCH_OFFSET, VIEW_MESSAGE, QUERY_MESSAGE = 329, 29, 33, 12
+UPDATE_CONFIG, END_TRANSACTION = 25, 37
 SEGMENT_BYTES = 1 << 20
 # A segment expires as soon as it is full, and goes on request.
 SETTINGS = {
@@ -106,7 +107,64 @@ def test_a_kept_message_is_found_in_every_way_after_its_segment_is_gone(broker, 
         assert again.pull("G", "Orders")[:20] == stored
 
 
-def test_dead_letters_reserved_topics_and_the_backlog_of_a_group_that_asks_outlive_the_log(broker, client):
+def test_by_default_all_that_is_owed_outlives_the_log(broker, client):
+    client.group("G")
+    for topic in ("Unread", "Consumed", "Popped", "Timed", "Open", "Unclaimed"):
+        client.topic(topic)
+    for topic, offset in (("Unread", 5), ("Consumed", 20)):
+        client.send(topic, *ORDERS)
+        client.commit("G", topic, offset)
+    client.send("Unclaimed", *ORDERS)
+    client.send("Popped", *ORDERS[:1])
+    assert client.pop("G", "Popped", invisible_ms=10_000, initMode=0)
+    client.send("Timed", *ORDERS[:1], properties={"TIMER_DELAY_SEC": 10})
+    half = client.try_send("Open", ORDERS[0], {"TRAN_MSG": "true", "PGROUP": "P"}, sysFlag=4)["extFields"]
+    for message in client.pull("G", "Consumed")[:2]:
+        client.send_back("G", message, delay_level=-1)
+    for _ in range(2):
+        turn_over(broker)
+    assert [bounds(client, topic) for topic in ("Unread", "Consumed", "Unclaimed")] == [(5, 20), (20, 20), (20, 20)]
+    assert bodies(client.pull("G", "Unread", 5)) == ORDERS[5:]
+    assert bodies(client.pull("G", "%DLQ%G")) == ORDERS[:2]
+    ending = {"producerGroup": "P", "topic": "Open", "commitOrRollback": 8, "msgId": half["msgId"]}
+    ending |= {"tranStateTableOffset": half["queueOffset"], "commitLogOffset": int(half["msgId"][-16:], 16)}
+    client.ok(END_TRANSACTION, ending)
+    for fetch in (client.pull, "Open"), (client.pull, "Timed"), (client.pop, "Popped"):
+        assert bodies(gather(1, lambda fetch=fetch: fetch[0]("G", fetch[1]))) == ORDERS[:1]
+
+    run(broker, "group redrive G --yes")
+    turn_over(broker)
+    assert bounds(client, "%DLQ%G") == (2, 2)
+    assert bodies(client.pull("G", "%RETRY%G")) == ORDERS[:2]
+
+
+def test_a_search_finds_a_copy_among_more_than_a_scan_reads(broker, client):
+    # A scan reads 300,000 messages, and as many in each queue.
+    client.topic("Orders", 1_000)
+    client.group("G")
+    client.commit("G", "Orders", 0)
+    for number in range(600):
+        client.send("Orders", b"order", properties={"KEYS": f"order-{number}"})
+    oldest = client.pull("G", "Orders")[:1]
+    query = {"topic": "Orders", "key": "order-0", "maxNum": 9, "beginTimestamp": 0, "endTimestamp": 2**62}
+    for _ in range(2):
+        turn_over(broker)
+        assert delivery.decode(client.ok(QUERY_MESSAGE, query)[1]) == oldest
+
+
+def test_the_preview_of_a_deletion_counts_what_waits_for_the_topic(broker, client):
+    for topic in ("Orders", "Other"):
+        client.topic(topic)
+        client.await_route(topic)
+        client.send(topic, *ORDERS[:3], properties={"TIMER_DELAY_SEC": 3_600})
+    client.send("Orders", *ORDERS[:2], properties={"DELAY": 18})
+    client.send("Orders", ORDERS[0], properties={"TRAN_MSG": "true", "PGROUP": "P"}, sysFlag=4)
+    assert result(broker, "topic delete Orders")[0]["messages"] == 6
+    assert "that wait for Other are lost: 3" in run(broker, "topic delete Other").stderr
+
+
+def test_with_expiry_only_dead_letters_reserved_topics_and_groups_that_ask_outlive_the_log(broker, client):
+    client.ok(UPDATE_CONFIG, {}, b"unreadRetention=0")
     client.topic("Reserved", attributes="+reserve.time=1")
     client.group("patient", attributes={"+retention.unread": "1d"})
     client.group("usual")
@@ -257,6 +315,19 @@ def test_a_drain_waits_for_what_a_topic_keeps(broker, client):
     address = ("--address", client.node["httpAddress"])
     archived.must("admin", "drain", *address, "--notice", "500ms")
     e2e.await_that("the reason", SOON, lambda: "retention of Orders" in archived.run("status", *address).stdout)
+
+
+def test_a_drain_waits_for_a_topic_that_nobody_has_read():
+    with configured.running_brokers({}, count=1) as broker, Client(broker) as client:
+        client.topic("Audit")
+        client.await_route("Audit")
+        client.send("Audit", *ORDERS)
+        address = ("--address", client.node["httpAddress"])
+        archived.must("admin", "drain", *address, "--notice", "500ms")
+        e2e.await_that("the reason", SOON, lambda: "messages of Audit" in archived.run("status", *address).stdout)
+        client.group("G")
+        client.commit("G", "Audit", len(ORDERS))
+        e2e.await_that("its end", SOON, lambda: "Audit" not in archived.run("status", *address).stdout)
 
 
 def test_an_archive_that_began_later_than_a_kept_message_restores_it(tmp_path, monkeypatch):

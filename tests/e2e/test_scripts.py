@@ -33,6 +33,7 @@ E2E = [
     "history.py",
     "full_disk.py",
     "retention_pressure.py",
+    "backlogs.py",
     "pops.py",
     "repair.py",
     "master_slave.py",

@@ -1,6 +1,7 @@
-//! A life in which bursts fill the disks with unconsumed messages, so that some must go.
+//! A life in which bursts fill the disks with unconsumed messages, of which none may be lost.
 //!
 //! The seed chooses equal or unequal disks. Other programs write files to them, and the group suffers the usual faults.
+//! With an odd seed, every message has expired as soon as it is stored, as if days had passed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,10 +10,8 @@ use std::time::Duration;
 
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_remoting::message::views;
-use raftmq_remoting::name::TIMER_TOPIC;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, request};
-use raftmq_state::{Command, decode_payload, kept::Keep};
-use raftmq_store::{Disk as _, EntryKind};
+use raftmq_store::Disk as _;
 use tokio::time::sleep;
 
 use super::classes::Classes;
@@ -51,8 +50,10 @@ const SETTINGS: [&str; 5] = [
     "diskSpaceWarningLevelRatio=84",
 ];
 const BODY_BYTES: usize = 32 << 10;
-/// A backlog is clearly larger than another if it has this many more messages, which are two segments.
-const CLEARLY: u64 = 16;
+/// More messages than a disk holds.
+const DISKFUL: usize = 300;
+/// The words with which a send is refused for a backlog.
+const FOR_A_BACKLOG: &str = "no room for this message";
 /// The file of another program.
 const FILLER: &str = "/filler";
 /// A life is this many times as long as others, so that its logs turn over.
@@ -64,63 +65,16 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 struct Facts {
     is_producing: bool,
-    /// By topic: the offset after the last acknowledged message, the highest offset that the group has tried to commit,
-    /// and the committed floor.
+    /// By topic: the offset after the last acknowledged message, and the highest offset that the group has tried to commit.
     ends: [u64; 4],
     consumed: [u64; 4],
-    floors: [u64; 4],
+    /// By topic, how many sends were refused for a backlog.
+    refusals: [u64; 4],
     /// The ids of the acknowledged timers that have not been seen in their topic.
     timers: BTreeSet<u64>,
-    has_cut_timers: bool,
-    cuts: u64,
-    /// Where consumers were moved to since the last look at the log, with the topic.
-    moves: Vec<(usize, u64)>,
     acknowledged: usize,
     pulls: usize,
     problems: Vec<String>,
-}
-
-impl Facts {
-    /// Unit: messages of [`BODY_BYTES`].
-    fn backlog(&self, topic: usize) -> u64 {
-        let first = self.consumed[topic].max(self.floors[topic]);
-        let messages = self.ends[topic].saturating_sub(first);
-        if topic == LATER { 0 } else { messages }
-    }
-
-    /// F2, for the floors of one command.
-    fn note_floors(&mut self, floors: &[(String, u64)]) {
-        let before = [STOPPED, BURST, BUSY, LATER].map(|topic| self.backlog(topic));
-        let largest = before.into_iter().max().unwrap_or(0);
-        for (name, floor) in floors {
-            let topic = TOPICS.iter().position(|one| one == name);
-            self.has_cut_timers |= name == TIMER_TOPIC;
-            let is_consumed = topic.is_some_and(|topic| *floor <= self.consumed[topic]);
-            let own = topic.map_or(0, |topic| before[topic]);
-            if !is_consumed && largest > own + CLEARLY {
-                let problem =
-                    format!("F2: {name} loses messages while the backlogs are {before:?}");
-                self.problems.push(problem);
-            }
-            if let Some(topic) = topic {
-                self.floors[topic] = self.floors[topic].max(*floor);
-            }
-            self.cuts += 1;
-        }
-    }
-
-    /// F1.
-    fn check_moves(&mut self) {
-        for (topic, next) in std::mem::take(&mut self.moves) {
-            let (name, floor) = (TOPICS[topic], self.floors[topic]);
-            if next > floor.max(self.consumed[topic]) {
-                let problem = format!(
-                    "F1: a consumer of {name} is moved to {next}, and its floor is {floor}"
-                );
-                self.problems.push(problem);
-            }
-        }
-    }
 }
 
 /// A client that turns to any broker.
@@ -168,7 +122,11 @@ impl User {
 
     async fn send(&mut self, topic: usize) -> bool {
         let request = super::delivery::send((TOPICS[topic], 0), 0, vec![7; BODY_BYTES]);
-        let answer = self.ask(request).await;
+        let answer = self.call(request).await;
+        let remark = answer.as_ref().and_then(|answer| answer.remark.as_deref());
+        self.facts().refusals[topic] +=
+            u64::from(remark.is_some_and(|text| text.contains(FOR_A_BACKLOG)));
+        let answer = answer.filter(|answer| answer.code == ResponseCode::SUCCESS.0);
         let Some(offset) = answer.and_then(|answer| number(&answer, "queueOffset")) else {
             sleep(PAUSE).await;
             return false;
@@ -184,7 +142,6 @@ impl User {
         sleep(Duration::from_millis(self.random.below(60))).await;
     }
 
-    /// The backlogs of the oracle must not be smaller than those of the brokers for long, so it insists.
     async fn consume(&mut self, topic: usize, offset: u64) {
         self.facts().consumed[topic] = offset;
         while self.ask(commit(topic, offset)).await.is_none() {
@@ -254,8 +211,12 @@ impl User {
         let next = number(&answer, "nextBeginOffset").filter(|next| *next > offset)?;
         let mut facts = self.facts();
         facts.pulls += 1;
-        if answer.code == ResponseCode::PULL_OFFSET_MOVED.0 {
-            facts.moves.push((topic, next));
+        if answer.code == ResponseCode::PULL_OFFSET_MOVED.0 && next > facts.consumed[topic] {
+            let problem = format!(
+                "F1: a consumer of {} is moved from {offset} to {next}",
+                TOPICS[topic]
+            );
+            facts.problems.push(problem);
         }
         for view in views(&answer.body).flatten().filter(|_| topic == LATER) {
             let id = view.body().first_chunk().map(|id| u64::from_be_bytes(*id));
@@ -264,46 +225,60 @@ impl User {
         Some(next)
     }
 
-    /// Asks for the oldest needed message of a topic.
-    async fn probe(&mut self, topic: usize) -> bool {
-        let (first, end) = {
-            let facts = self.facts();
-            (
-                facts.consumed[topic].max(facts.floors[topic]),
-                facts.ends[topic],
-            )
-        };
-        first >= end || self.pull(topic, first).await.is_some()
-    }
-
     async fn keep_probing(mut self) {
         while self.facts().is_producing {
             sleep(Duration::from_millis(self.random.below(4_000))).await;
             let topic = self.random.below(2) as usize;
-            self.probe(topic).await;
-        }
-    }
-
-    /// F3: the group takes a disk's worth of messages although nobody consumes them.
-    async fn overflow(mut self) {
-        for _ in 0..300 {
-            while !self.send(BURST).await {}
-            self.pause().await;
-        }
-    }
-
-    /// Ends when all that is needed can be read.
-    async fn read_all(mut self) {
-        for topic in [STOPPED, BURST] {
-            while !self.probe(topic).await {
-                sleep(10 * PAUSE).await;
+            let oldest = self.facts().consumed[topic];
+            if oldest < self.facts().ends[topic] {
+                self.pull(topic, oldest).await;
             }
         }
+    }
+
+    /// F2: a backlog grows until it is refused, and a neighbour then sends and consumes a disk's worth of messages.
+    async fn overflow(mut self) {
+        let before = self.facts().refusals[BURST];
+        while self.facts().refusals[BURST] == before {
+            self.send(BURST).await;
+            self.pause().await;
+        }
+        let end = self.facts().ends[BUSY];
+        let mut before = None;
+        self.consume(BUSY, end).await;
+        for _ in 0..DISKFUL {
+            while !self.send(BUSY).await {}
+            let end = self.facts().ends[BUSY];
+            self.consume(BUSY, end).await;
+            before.get_or_insert(self.facts().refusals[BUSY]);
+            self.pause().await;
+        }
+        if before != Some(self.facts().refusals[BUSY]) {
+            let problem = "F2: a topic whose consumers keep up is refused for a backlog";
+            self.facts().problems.push(problem.to_owned());
+        }
+    }
+
+    /// F3: consumes every message, and then sends to its topic again.
+    async fn catch_up(mut self) {
+        for topic in [STOPPED, BURST] {
+            let mut offset = self.facts().consumed[topic];
+            while offset < self.facts().ends[topic] {
+                match self.pull(topic, offset).await {
+                    Some(next) => offset = next,
+                    None => sleep(10 * PAUSE).await,
+                }
+            }
+            self.consume(topic, offset).await;
+        }
+        for topic in [STOPPED, BURST] {
+            while !self.send(topic).await {}
+        }
+    }
+
+    async fn await_timers(mut self) {
         let mut offset = 0;
-        let is_done = |facts: MutexGuard<'_, Facts>| {
-            facts.timers.is_empty() || facts.has_cut_timers || facts.floors[LATER] > 0
-        };
-        while !is_done(self.facts()) {
+        while !self.facts().timers.is_empty() {
             match self.pull(LATER, offset).await {
                 Some(next) => offset = next,
                 None => sleep(10 * PAUSE).await,
@@ -317,8 +292,6 @@ struct Life {
     cluster: Cluster,
     disks: [u64; 3],
     facts: Arc<Mutex<Facts>>,
-    /// The next entry of the log that is searched for floors.
-    next_index: u64,
     purges: Purges,
     /// Whether unequal disks have stopped the group, and were enlarged.
     has_stalled: bool,
@@ -351,13 +324,6 @@ impl Life {
         }
         self.cluster.step();
         self.purges.look(&self.cluster);
-        while let Some(line) = lock(&self.cluster.ledger).entry(0, self.next_index) {
-            self.next_index += 1;
-            if line.kind == EntryKind::Normal {
-                self.facts().note_floors(&floors_in(&line.payload));
-            }
-        }
-        self.facts().check_moves();
     }
 
     /// Whether the disks are unequal, and so many lack the room for a copy that the rest are no quorum. Such a group waits
@@ -403,16 +369,6 @@ impl Life {
     }
 }
 
-/// Returns the floors that an entry raises, each with the name of its topic.
-fn floors_in(payload: &bytes::Bytes) -> Vec<(String, u64)> {
-    let (_, commands) = decode_payload(payload).expect("an applied entry");
-    let floors = commands.into_iter().flat_map(|(_, command)| match command {
-        Command::Keep(Keep::RaiseFloors(floors)) => floors,
-        _ => Vec::new(),
-    });
-    floors.map(|(queue, floor)| (queue.topic, floor)).collect()
-}
-
 /// Runs one seed.
 pub fn run(plan: Plan) -> Report {
     let mut random = Random::new(plan.seed);
@@ -424,7 +380,6 @@ pub fn run(plan: Plan) -> Report {
         cluster: Cluster::new(settings, random.number()),
         disks: DISKS[(plan.seed % 3) as usize],
         facts: Arc::default(),
-        next_index: 0,
         purges: Purges::default(),
         has_stalled: false,
     };
@@ -433,12 +388,18 @@ pub fn run(plan: Plan) -> Report {
         node.disk()
             .set_quota(Some(life.disks[usize::from(node.id) % 3]));
     }
-    life.cluster
-        .configure(Vec::from(SETTINGS.map(str::to_owned)));
+    let expires = (plan.seed % 2 == 1).then_some("fileReservedTime=0");
+    life.cluster.configure(
+        SETTINGS
+            .into_iter()
+            .chain(expires)
+            .map(str::to_owned)
+            .collect(),
+    );
     let mut nemesis = Nemesis::new(random.number(), 10_000, false, Classes::default());
     // A member that is crowded out and a disk that is lost for good can leave no quorum.
     nemesis.elects = false;
-    let [opener, producer, scheduler, prober, flooder, reader] =
+    let [opener, producer, scheduler, prober, flooder, reader, waiter] =
         std::array::from_fn(|_| life.user(&mut random));
     life.finish(opener.open(), "V1: the topics cannot be created");
     let producing = life.cluster.with_clients(|| {
@@ -462,18 +423,19 @@ pub fn run(plan: Plan) -> Report {
     }
     life.finish(
         async { drop(producing.await) },
-        "F3: offsets cannot be committed",
+        "F2: offsets cannot be committed",
     );
     life.finish(
         flooder.overflow(),
-        "F3: an abandoned backlog stops the sends",
+        "F2: a backlog is never refused, or stops the other topics",
+    );
+    life.finish(
+        reader.catch_up(),
+        "F3: a backlog cannot be read, or sends stay refused after that",
     );
     // A batch of timers is delivered only if it would fit at its largest.
     life.disks = [256 << 20; 3];
-    life.finish(
-        reader.read_all(),
-        "F4: needed messages or timers are not delivered",
-    );
+    life.finish(waiter.await_timers(), "F4: timers are not delivered");
     let mut facts = std::mem::take(&mut *life.facts());
     facts.problems.dedup();
     let mut report = Report {
@@ -485,6 +447,8 @@ pub fn run(plan: Plan) -> Report {
     add_group(&mut report, &mut life.cluster, &nemesis, life.purges);
     let stalls = u64::from(life.has_stalled);
     report.faults.insert("WaitedForSpace".to_owned(), stalls);
-    report.faults.insert("BacklogCut".to_owned(), facts.cuts);
+    report
+        .faults
+        .insert("RefusedForBacklog".to_owned(), facts.refusals.iter().sum());
     report
 }

@@ -32,9 +32,11 @@ const AT_FOLLOWER: &str = "brief-at-follower";
 /// It pulls under the second name without being a member.
 const ELSEWHERE: &str = "brief-elsewhere";
 const PAUSED: &str = "brief-paused";
+/// It keeps its backlog for a week.
+const PATIENT: &str = "brief-patient";
 /// No pattern matches it.
 const LASTING: &str = "lasting";
-const STAYING: [&str; 4] = [AT_FOLLOWER, ELSEWHERE, PAUSED, LASTING];
+const STAYING: [&str; 5] = [AT_FOLLOWER, ELSEWHERE, PAUSED, PATIENT, LASTING];
 const USE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Runs one seed.
@@ -112,8 +114,11 @@ async fn create(world: Arc<World>) {
     for name in 0..NAME_COUNT {
         let mut requests = vec![put_topic(TOPIC, 1), send((TOPIC, 0), 0, vec![0])];
         for group in STAYING.into_iter().chain([IDLE]) {
+            let unread =
+                (group == PATIENT).then(|| ("+retention.unread".to_owned(), "7d".to_owned()));
             requests.push(request::put_group(&SubscriptionGroupConfig {
                 consume_enable: group != PAUSED,
+                attributes: unread.into_iter().collect(),
                 ..SubscriptionGroupConfig::new(group)
             }));
             requests.push(commit(group, (TOPIC, 0), 0));

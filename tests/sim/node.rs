@@ -334,6 +334,11 @@ impl Node {
             ),
             format!("cleanFileForciblyEnable={}", self.settings.deletes),
         ]);
+        lines.extend(
+            self.settings
+                .deletes
+                .then(|| "unreadRetention=0".to_owned()),
+        );
         if let Some(archiving) = &self.archiving {
             lines.push(format!("archiveUrl={URL}"));
             lines.push(format!("archiveIntervalMillis={}", archiving.interval_ms));

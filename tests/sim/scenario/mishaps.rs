@@ -33,9 +33,10 @@ pub fn purge_alone(cluster: &mut Cluster, at: usize) -> Result<bool, String> {
         cluster.restart_later(at);
         catch_up(cluster)
     };
+    let lines = cluster.nodes[at].lines.clone();
     cluster.nodes[at]
         .lines
-        .push("fileReservedTime=0".to_owned());
+        .extend(["fileReservedTime=0", "unreadRetention=0"].map(str::to_owned));
     restart(cluster)?;
     let mut client = Client::new(Arc::clone(&cluster.clients_net));
     let target = cluster.nodes[at].client_address();
@@ -43,7 +44,7 @@ pub fn purge_alone(cluster: &mut Cluster, at: usize) -> Result<bool, String> {
         client.delete_expired(&target).await;
         sleep(Duration::from_secs(2)).await;
     });
-    cluster.nodes[at].lines.pop();
+    cluster.nodes[at].lines = lines;
     restart(cluster)?;
     let status = cluster.nodes[at].status();
     Ok(status.is_some_and(|status| status.purged_index.is_some()))
