@@ -286,7 +286,8 @@ fn apply<C>(config: &mut C, table: &keys::Table<C>, report: &mut Report<'_>) {
 
 /// Saving the file as UTF-8 is not advised, because a path would then lead to another folder than before.
 const UNKNOWN_CHARACTERS: &str = "has characters beyond ASCII, and its file is not UTF-8. Write each such byte as an escape, \
-    E6 as \\u00e6: RocketMQ and releases before 0.7.0 read it so, and an existing folder has that name";
+    E6 as \\u00e6: RocketMQ and releases before 0.7.0 read it so. Do not convert the file or delete its comments instead: \
+    a path would lead to another, empty folder, and a password would change";
 
 /// Reads a configuration file. Text beyond ASCII is usually in comments, so an unknown encoding is no error.
 fn read(path: &Path) -> Result<String, ConfigError> {
