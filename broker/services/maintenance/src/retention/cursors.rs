@@ -42,6 +42,7 @@ impl GroupCursors {
         cursors.tracked = subscriptions::broadcast_topics(&machine.state());
         cursors.tracked.extend([
             name::TRACE_TOPIC.to_owned(),
+            name::TRANSACTION_CHECK_MAX_TOPIC.to_owned(),
             config.trace_topic_name.clone(),
             name::reply_topic(&config.cluster_name),
         ]);

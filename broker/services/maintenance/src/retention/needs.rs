@@ -4,8 +4,8 @@
 //! retained >= backlog >= unexpired`:
 //!
 //! - `promised`: messages within the topic's `retention.time` or `reserve.time`.
-//! - `retained`: also what a consumer group has not consumed, up to its `retention.unread`, and dead letters that nobody
-//!   has dealt with. These outlive the expiry of their segments.
+//! - `retained`: also what a consumer group has not consumed, up to its `retention.unread`, and dead letters and
+//!   given-up transactions that nobody has dealt with. These outlive the expiry of their segments.
 //! - `backlog`: also unexpired messages that some consumer group has not consumed, and all unexpired ones of a topic whose
 //!   readers are unknown. A full disk never deletes them.
 //! - `unexpired`: also consumed messages that have not expired.
@@ -22,7 +22,8 @@
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
-use raftmq_produce::{dead_letters::Redriven, timers::Upcoming};
+use raftmq_node::Node;
+use raftmq_produce::{dead_letters::Redriven, timers::Upcoming, transactions::first_copy};
 use raftmq_remoting::name;
 use raftmq_replica::machine::Machine;
 use raftmq_state::{State, kept::QueueName, retention::Retention};
@@ -207,9 +208,26 @@ impl TopicQueues {
             .map(|gap| gap.start)
     }
 
-    /// Returns who holds the backlog of a queue. `slowest` is the group that is furthest behind, and `life_ms` the age at
+    /// Returns the offset from which a queue has the copies of transactions that are given up and can still be decided.
+    fn first_given_up(&self, node: &Node, queue: u32) -> Result<Option<u64>, StoreError> {
+        if self.topic != name::TRANSACTION_CHECK_MAX_TOPIC {
+            return Ok(None);
+        }
+        Ok(first_copy(node)?
+            .filter(|(of, _)| *of == queue)
+            .map(|(_, next)| next))
+    }
+
+    /// Returns the topic to which the backlog of a queue with these readers belongs, and who holds it. `life_ms` is the age at
     /// which consumed messages expire.
-    fn holder(&self, slowest: Option<&GroupCursor>, life_ms: u64) -> Holder {
+    fn holder(&self, cursors: &[GroupCursor], life_ms: u64) -> (&str, Holder) {
+        if self.topic == name::TRANSACTION_CHECK_MAX_TOPIC && cursors.is_empty() {
+            return (
+                name::TRANSACTION_HALF_TOPIC,
+                Holder::lasting(BacklogKind::Transactions, None),
+            );
+        }
+        let slowest = cursors.iter().min_by_key(|cursor| cursor.next);
         let mut holder = match (self.topic.strip_prefix(name::DLQ_PREFIX), slowest) {
             (_, Some(cursor)) => {
                 let kind = match name::is_retry_topic(&self.topic) {
@@ -228,7 +246,7 @@ impl TopicQueues {
             },
         };
         holder.bytes_max = self.retention.bytes.unwrap_or(u64::MAX);
-        holder
+        (&self.topic, holder)
     }
 
     /// Returns the needs of the queues that have messages.
@@ -263,11 +281,7 @@ impl TopicQueues {
         if first >= end && islands.is_empty() && popped.is_empty() {
             return Ok(None);
         }
-        let Retention {
-            time_ms,
-            at_least_ms,
-            ..
-        } = self.retention;
+        let (time_ms, at_least_ms) = (self.retention.time_ms, self.retention.at_least_ms);
         let life_ms = time_ms.unwrap_or(expiry.node.config().retention.reserved_ms());
         let younger = |age_ms| {
             expiry
@@ -280,26 +294,30 @@ impl TopicQueues {
             .min(at_least_ms.map_or(Ok(end), younger)?);
         let begin = islands.first().map_or(first, |island| island.start);
         let dead_letter = self.first_dead_letter(machine, (queue, own), begin..end);
-        let mut retained = promised.min(dead_letter.unwrap_or(end));
+        let given_up = self
+            .first_given_up(&expiry.node, number)?
+            .map(|next| if next <= first { begin } else { next });
+        let mut retained = promised.min(dead_letter.or(given_up).unwrap_or(end));
         for cursor in own {
             if let Some(age_ms) = cursor.unread_ms.filter(|_| cursor.next < retained) {
                 retained = retained.min(cursor.next.max(younger(age_ms)?));
             }
         }
-        let slowest = own.iter().min_by_key(|cursor| cursor.next);
+        let unread = own.iter().map(|cursor| cursor.next).fold(end, u64::min);
         let backlog = retained.min(match self.is_untracked(cursors, queue) {
             true => unexpired,
-            false => slowest.map_or(end, |cursor| cursor.next).max(unexpired),
+            false => unread.max(unexpired),
         });
         let unexpired = unexpired.min(retained);
         let oldest = popped.first().copied().unwrap_or(retained);
         let limits = [oldest, unexpired, backlog, retained].map(|one| one.max(oldest));
         let scattered = runs_between(index, number, &limits, |offset| popped.contains(&offset))?;
         let limits = [unexpired, backlog, retained, promised, first].map(|one| one.min(first));
+        let (topic, holder) = self.holder(own, life_ms);
         Ok(Some(Need {
             queue: queue.clone(),
-            topic: self.topic.clone(),
-            holder: self.holder(slowest, life_ms),
+            topic: topic.to_owned(),
+            holder,
             first,
             end,
             promised,

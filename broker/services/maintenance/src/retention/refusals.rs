@@ -10,7 +10,9 @@ use raftmq_node::{
     local::{backlogs::Outlook, findings::Finding},
 };
 use raftmq_produce::timers::Upcoming;
-use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
+use raftmq_remoting::name::{
+    DLQ_PREFIX, SCHEDULE_TOPIC, TIMER_TOPIC, is_dlq_topic, is_retry_topic,
+};
 use raftmq_replica::{lag, machine::Machine};
 use raftmq_store::StoreError;
 use raftmq_telemetry::health::{BacklogKind, BacklogTrouble};
@@ -44,15 +46,18 @@ pub(super) async fn run(node: Arc<Node>, timers: Arc<Upcoming>) {
 
 async fn lead(node: &Arc<Node>, timers: &Arc<Upcoming>) {
     let log = node.machine.log();
-    let (mut due_at, mut due_end) = (Instant::now(), 0);
+    let (mut due_at, mut due_end, mut seen_end) = (Instant::now(), 0, 0);
     while node.is_serving() {
         let (end, mut rest) = (log.max_physical(), Duration::ZERO);
-        if Instant::now() >= due_at || end >= due_end || node.findings.has(Finding::TopicsRefused) {
+        // An idle group does not ask its members.
+        let is_idle = end == seen_end && node.backlogs.outlook.load().troubles.is_empty();
+        let is_due = !is_idle && (Instant::now() >= due_at || end >= due_end);
+        if is_due || node.findings.has(Finding::TopicsRefused) {
             match round(node, timers).await {
                 Ok(Some((size, took))) => {
                     rest = took * REST_FACTOR;
                     due_at = Instant::now() + SLOW_INTERVAL.max(rest * REST_FACTOR);
-                    due_end = end + size.room / 100;
+                    (seen_end, due_end) = (end, end + size.room / 100);
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -136,11 +141,15 @@ fn survey(
 
 /// Returns the topics whose sends make a backlog grow.
 fn feeding(machine: &Machine, trouble: &BacklogTrouble) -> Vec<String> {
-    match trouble.kind {
-        BacklogKind::Retries | BacklogKind::DeadLetters => lag::topics_of(machine, &trouble.group),
-        BacklogKind::Delayed => Vec::from([SCHEDULE_TOPIC, TIMER_TOPIC].map(str::to_owned)),
+    let mut topics = match (trouble.kind, trouble.topic.strip_prefix(DLQ_PREFIX)) {
+        (_, Some(group)) => lag::topics_of(machine, group),
+        (BacklogKind::Retries, _) => lag::topics_of(machine, &trouble.group),
+        (BacklogKind::Delayed, _) => Vec::from([SCHEDULE_TOPIC, TIMER_TOPIC].map(str::to_owned)),
         _ => vec![trouble.topic.clone()],
-    }
+    };
+    // Only consumers send there.
+    topics.retain(|topic| !is_retry_topic(topic) && !is_dlq_topic(topic));
+    topics
 }
 
 fn publish(node: &Node, outlook: Outlook, is_urgent: bool) {

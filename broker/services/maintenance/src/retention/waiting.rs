@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use raftmq_node::{Node, records::read_records};
-use raftmq_produce::{timers::Upcoming, transactions::first_copy};
+use raftmq_produce::timers::Upcoming;
 use raftmq_remoting::{
     message::MessageView,
-    name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
+    name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC},
     properties::PROPERTY_REAL_TOPIC,
 };
 use raftmq_replica::{lag, machine::Machine};
@@ -23,12 +23,7 @@ use super::{
 };
 
 /// The topics in which messages wait.
-pub(super) const TOPICS: [&str; 4] = [
-    SCHEDULE_TOPIC,
-    TIMER_TOPIC,
-    TRANSACTION_HALF_TOPIC,
-    TRANSACTION_CHECK_MAX_TOPIC,
-];
+pub(super) const TOPICS: [&str; 3] = [SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC];
 /// A count reads at most this much, in about a second. Each message counts as at least [`RECORD_BYTES_MIN`].
 const COUNTED_BYTES_MAX: u64 = 128 << 20;
 const RECORD_BYTES_MIN: u64 = 1 << 10;
@@ -68,7 +63,7 @@ pub(super) fn need(node: &Node, timers: &Upcoming, queue: &QueueName) -> Result<
             )
         }
         TIMER_TOPIC => (end, timers_in(machine, timers, number)?),
-        TRANSACTION_HALF_TOPIC => {
+        _ => {
             let open = BTreeSet::from_iter(
                 machine
                     .state()
@@ -82,14 +77,8 @@ pub(super) fn need(node: &Node, timers: &Upcoming, queue: &QueueName) -> Result<
                 scatter::needed(index, number, from..end, |offset, _| open.contains(&offset))?,
             )
         }
-        _ => match first_copy(node)?.filter(|(of, _)| *of == number) {
-            Some((_, next)) if next <= first => {
-                (next, scatter::needed(index, number, 0..first, |_, _| true)?)
-            }
-            found => (found.map_or(end, |(_, next)| next), Vec::new()),
-        },
     };
-    // All delayed messages are one backlog, and so are all transactions.
+    // All delayed messages are one backlog.
     let (name, kind) = match topic {
         SCHEDULE_TOPIC | TIMER_TOPIC => (TIMER_TOPIC, BacklogKind::Delayed),
         _ => (TRANSACTION_HALF_TOPIC, BacklogKind::Transactions),
