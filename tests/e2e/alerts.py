@@ -28,7 +28,7 @@ BALLAST = "ballast"
 BALLAST_MIB = 120
 SETTINGS = {
     "mappedFileSizeCommitLog": 8 << 20,
-    # Otherwise a broker with a full disk deletes old messages.
+    # Otherwise a broker with a full disk deletes consumed messages.
     "cleanFileForciblyEnable": "false",
     "fileReservedTime": 240,
 }
@@ -43,7 +43,7 @@ PATIENCE = 60
 # Bytes that fill a disk from the point where the alert may fire, and how long filling must take under the unchanged
 # rules for the alert to fire first. Unit of the latter: seconds.
 FILL_BYTES, FILL_TIME = 70 << 20, 2 * 900
-MESSAGE = 16 << 10
+MESSAGE, QUEUES = 16 << 10, 4
 # Time between two kills of a leader under the unchanged rules, and the maximum number of kills; then how long
 # Prometheus takes to see a change. Unit of times: seconds.
 KILL_PAUSE, KILLS_MAX, SCRAPED = 60, 20, 1.5
@@ -193,10 +193,19 @@ def lost_end(trial):
 
 @contextlib.contextmanager
 def filled_disks(trial):
-    """a producer fills the disks of all brokers"""
-    rate = max(1, round(FILL_BYTES * trial.faster / FILL_TIME / MESSAGE))
-    with e2e.loads(e2e.Load(trial.group, "filling", rate=rate, size=MESSAGE)):
+    """producers fill the disks of all brokers, and nobody consumes"""
+    rate = max(1, round(FILL_BYTES * trial.faster / FILL_TIME / MESSAGE / 2))
+
+    def keep(topic):
+        remoting.create_topic(trial.leader()["address"], topic, QUEUES, attributes="+retention.time=forever")
+
+    # A backlog is refused before the disk is full. Messages within a retention.time are no backlog, and fill the rest.
+    keep("kept")
+    loads = [e2e.Load(trial.group, topic, rate=rate, queues=QUEUES, size=MESSAGE) for topic in ("unread", "kept")]
+    with e2e.loads(*loads):
         yield time.monotonic()
+    # This ends the backlog without freeing segments, with which a full follower could make room later.
+    keep("unread")
     for name in trial.group.all_nodes:
         (disks.of(trial.group, name) / BALLAST).unlink()
 
@@ -276,7 +285,10 @@ CAUSES = [
     (lost_end, ["RaftmqVoteWithheld"]),
     (killed_again_and_again, ["RaftmqManyElections"]),
     (stopped_consumers, ["RaftmqConsumerLagGrowing"]),
-    (filled_disks, ["RaftmqDiskFilling", "RaftmqDiskFull", "RaftmqRequestsRefused"]),
+    (
+        filled_disks,
+        ["RaftmqUnreadAtRisk", "RaftmqDiskFilling", "RaftmqTopicRefused", "RaftmqDiskFull", "RaftmqRequestsRefused"],
+    ),
     (full_follower, ["RaftmqUnderReplicated"]),
     (damaged_everywhere, ["RaftmqRepairFailed"]),
 ]

@@ -231,7 +231,7 @@ tests:
           - exp_labels: {severity: warning, instance: 1}
             exp_annotations:
               summary: the disk of 1 is nearly full, or will be in four hours
-              description: The oldest messages are then deleted before they expire.
+              description: Consumed messages are then deleted before they expire. If that frees too little, sends are refused.
               runbook: broker/docs/monitoring.md#raftmqdiskfilling
       - {eval_time: 2h25m, alertname: RaftmqDiskFull, exp_alerts: []}
       - eval_time: 2h55m
@@ -294,12 +294,12 @@ tests:
           - exp_labels: {severity: warning, raftmq_cluster: c, group: between}
             exp_annotations:
               summary: group between of c has new dead letters
-              description: They are kept in the topic %DLQ%between until they expire.
+              description: They are kept in the topic %DLQ%between until they are redriven, consumed or purged.
               runbook: broker/docs/monitoring.md#raftmqdeadletters
           - exp_labels: {severity: warning, raftmq_cluster: c, group: new}
             exp_annotations:
               summary: group new of c has new dead letters
-              description: They are kept in the topic %DLQ%new until they expire.
+              description: They are kept in the topic %DLQ%new until they are redriven, consumed or purged.
               runbook: broker/docs/monitoring.md#raftmqdeadletters
 
   - name: the transactions of a producer group are one alert, through a failover and until they are decided
@@ -315,7 +315,7 @@ tests:
             exp_labels: {severity: warning, raftmq_cluster: c, producer_group: shop}
             exp_annotations:
               summary: producer group shop of c does not decide its transactions
-              description: Consumers do not get their messages, which are gone when they expire.
+              description: Consumers do not get their messages, which stay on the disks until they are decided.
               runbook: broker/docs/monitoring.md#raftmqtransactionshang
       - {eval_time: 150s, alertname: RaftmqTransactionsHang, exp_alerts: [*hanging]}
       - {eval_time: 8m, alertname: RaftmqTransactionsHang, exp_alerts: []}
@@ -559,20 +559,58 @@ tests:
           - {labels: '{alertname="RaftmqArchiveLagging"}', value: 6}
       - {expr: 'sum(sum_over_time(broker:raftmq_raft_new_leader:timestamp[1h]))', eval_time: 15m, exp_samples: [{value: 660}]}
 
-  - name: unread messages that a full disk would delete are an alert at once
-    interval: 1m
+  - name: a backlog is one alert, through a failover, first a warning and then a refusal, until it is gone
+    interval: 30s
     input_series:
-      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="UnreadAtRisk"}', values: '0x4 1'}
-      - {series: 'raftmq_problem{namespace="prod", instance="2", reason="UnreadAtRisk"}', values: '0x5'}
+      - series: 'raftmq_backlog_remaining_seconds{namespace="prod", raftmq_cluster="c", broker="a", instance="1", group="billing", topic="T"}'
+        values: '7200x3 stale'
+      # At its limit, a backlog that is slowly consumed is refused only now and then.
+      - series: 'raftmq_backlog_remaining_seconds{namespace="prod", raftmq_cluster="c", broker="a", instance="2", group="billing", topic="T"}'
+        values: '_x6 7200x3 0 1 0 1 stale'
     alert_rule_test:
-      - eval_time: 5m
+      - eval_time: 0m
         alertname: RaftmqUnreadAtRisk
         exp_alerts:
-          - exp_labels: {severity: critical, namespace: prod, instance: 1, reason: UnreadAtRisk}
+          - &at_risk
+            exp_labels: {severity: warning, namespace: prod, raftmq_cluster: c, broker: a, group: billing, topic: T}
             exp_annotations:
-              summary: the disk of prod/1 is filling up with unread messages
-              description: The largest backlogs will lose their oldest messages.
+              summary: a of prod/c is filling up with the backlog of group billing in T
+              description: The sends that add to it will be refused in about 2h 0m 0s.
               runbook: broker/docs/monitoring.md#raftmqunreadatrisk
+      - {eval_time: 150s, alertname: RaftmqUnreadAtRisk, exp_alerts: [*at_risk]}
+      - {eval_time: 3m, alertname: RaftmqUnreadAtRisk, exp_alerts: [*at_risk]}
+      - {eval_time: 270s, alertname: RaftmqTopicRefused, exp_alerts: []}
+      - eval_time: 5m
+        alertname: RaftmqTopicRefused
+        exp_alerts:
+          - &refused
+            exp_labels: {severity: critical, namespace: prod, raftmq_cluster: c, broker: a, group: billing, topic: T}
+            exp_annotations:
+              summary: a of prod/c refuses sends because of the backlog of group billing in T
+              description: Nothing is deleted. Those sends go on once the backlog shrinks or the disks are enlarged.
+              runbook: broker/docs/monitoring.md#raftmqtopicrefused
+      - {eval_time: 5m, alertname: RaftmqUnreadAtRisk, exp_alerts: []}
+      - {eval_time: 330s, alertname: RaftmqUnreadAtRisk, exp_alerts: []}
+      - {eval_time: 330s, alertname: RaftmqTopicRefused, exp_alerts: [*refused]}
+      - {eval_time: 450s, alertname: RaftmqTopicRefused, exp_alerts: [*refused]}
+      - {eval_time: 10m, alertname: RaftmqTopicRefused, exp_alerts: []}
+      - {eval_time: 10m, alertname: RaftmqUnreadAtRisk, exp_alerts: []}
+
+  - name: a backlog without a group is refused by a new leader, while the warning of the former one is still known
+    interval: 30s
+    input_series:
+      - {series: 'raftmq_backlog_remaining_seconds{raftmq_cluster="c", broker="a", instance="1", topic="T"}', values: '20x2 stale'}
+      - {series: 'raftmq_backlog_remaining_seconds{raftmq_cluster="c", broker="a", instance="2", topic="T"}', values: '_x3 0x3'}
+    alert_rule_test:
+      - {eval_time: 90s, alertname: RaftmqUnreadAtRisk, exp_alerts: []}
+      - eval_time: 90s
+        alertname: RaftmqTopicRefused
+        exp_alerts:
+          - exp_labels: {severity: critical, raftmq_cluster: c, broker: a, topic: T}
+            exp_annotations:
+              summary: a of c refuses sends because of the backlog in T
+              description: Nothing is deleted. Those sends go on once the backlog shrinks or the disks are enlarged.
+              runbook: broker/docs/monitoring.md#raftmqtopicrefused
 
   - name: what can go wrong around a restore; a standby that keeps up and a group that fills up are no alert
     interval: 1m
@@ -686,7 +724,7 @@ tests:
           - exp_labels: {severity: warning, namespace: prod, raftmq_cluster: c, broker: a}
             exp_annotations:
               summary: the master of prod/a lacks a slave in sync
-              description: It acknowledges messages with fewer copies than it should, or refuses them.
+              description: Sends are refused, end with SLAVE_NOT_AVAILABLE, or have fewer copies than they should.
               runbook: broker/docs/monitoring.md#raftmqcopiesmissing
       - eval_time: 40m
         alertname: RaftmqQuotaRefusing

@@ -236,14 +236,27 @@ groups:
           summary: "the disk of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is full"
           description: If this broker leads, new messages are refused.
           runbook: broker/docs/monitoring.md#raftmqdiskfull
+      # Only leaders have the metric, so the window bridges a failover. Both alerts judge the same minimum, so a backlog
+      # fires one of them, and one that hovers at its limit stays refused.
       - alert: RaftmqUnreadAtRisk
-        expr: raftmq_problem{reason="UnreadAtRisk"} == 1
+        expr: min by (namespace, raftmq_cluster, broker, group, topic) (min_over_time(raftmq_backlog_remaining_seconds[2m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} is filling up with
+            the backlog {{ with $labels.group }}of group {{ . }} {{ end }}in {{ $labels.topic }}
+          description: The sends that add to it will be refused in about {{ humanizeDuration $value }}.
+          runbook: broker/docs/monitoring.md#raftmqunreadatrisk
+      - alert: RaftmqTopicRefused
+        expr: min by (namespace, raftmq_cluster, broker, group, topic) (min_over_time(raftmq_backlog_remaining_seconds[2m])) == 0
         labels: {severity: critical}
         annotations:
-          summary: "the disk of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is filling up with unread messages"
-          description: The largest backlogs will lose their oldest messages.
-          runbook: broker/docs/monitoring.md#raftmqunreadatrisk
-      # Above 85 %, the oldest messages are deleted before they expire.
+          summary: >-
+            {{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} refuses sends because of
+            the backlog {{ with $labels.group }}of group {{ . }} {{ end }}in {{ $labels.topic }}
+          description: Nothing is deleted. Those sends go on once the backlog shrinks or the disks are enlarged.
+          runbook: broker/docs/monitoring.md#raftmqtopicrefused
+      # Above 85 %, consumed messages are deleted before they expire.
       - alert: RaftmqDiskFilling
         # One alert for both folders of a broker, which usually share a disk.
         expr: >-
@@ -254,7 +267,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is nearly full, or will be in four hours"
-          description: The oldest messages are then deleted before they expire.
+          description: Consumed messages are then deleted before they expire. If that frees too little, sends are refused.
           runbook: broker/docs/monitoring.md#raftmqdiskfilling
       - alert: RaftmqRequestsRefused
         expr: broker_result:raftmq_requests_refused:rate5m > 0.1
@@ -354,7 +367,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the master of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.broker }} lacks a slave in sync"
-          description: It acknowledges messages with fewer copies than it should, or refuses them.
+          description: Sends are refused, end with SLAVE_NOT_AVAILABLE, or have fewer copies than they should.
           runbook: broker/docs/monitoring.md#raftmqcopiesmissing
       - alert: RaftmqQuotaRefusing
         expr: >-
@@ -408,7 +421,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "group {{ $labels.group }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} has new dead letters"
-          description: They are kept in the topic %DLQ%{{ $labels.group }} until they expire.
+          description: They are kept in the topic %DLQ%{{ $labels.group }} until they are redriven, consumed or purged.
           runbook: broker/docs/monitoring.md#raftmqdeadletters
 
       # Only leaders have the metric, and a new one has it with its first scrape.
@@ -417,7 +430,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "producer group {{ $labels.producer_group }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} does not decide its transactions"
-          description: Consumers do not get their messages, which are gone when they expire.
+          description: Consumers do not get their messages, which stay on the disks until they are decided.
           runbook: broker/docs/monitoring.md#raftmqtransactionshang
 
       # A rolling release of a new filter ends within this time.
