@@ -232,7 +232,7 @@ pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {
             if let Some(has) = has {
                 note(&format!(
                     "warning: group {} {has} unconsumed messages at {broker}. Those that are older than its new {UNREAD} \
-                     allows are deleted from now on",
+                     allows expire from now on",
                     args.group
                 ));
             }

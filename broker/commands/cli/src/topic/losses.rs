@@ -66,13 +66,13 @@ impl Forecast {
         }
         if self.waiting > 0 {
             note(&format!(
-                "warning: delayed messages and undecided transactions that wait for {topic} are lost: {}",
+                "warning: delayed messages and open transactions that wait for {topic} are lost: {}",
                 self.waiting
             ));
         }
         if self.waiting_unexamined > 0 {
             note(&format!(
-                "warning: {} further delayed messages and undecided transactions were not examined, and may be meant for {topic} too",
+                "warning: {} further delayed messages and open transactions were not examined, and may be meant for {topic} too",
                 self.waiting_unexamined
             ));
         }
