@@ -9,7 +9,7 @@ import time
 import cluster as e2e
 import configured
 import disks
-import messaging
+import grpc
 import remoting
 from delivery import SOON, VERSION, Client, command
 from retention_pressure import LARGE, send
@@ -72,6 +72,15 @@ def busy_neighbour(client):
     return remarks
 
 
+def send_over_grpc(broker, topic):
+    """Returns the encoded answer."""
+    system = grpc.bytes_field(3, b"0" * 34) + grpc.varint_field(5, 1) + grpc.varint_field(6, 1)
+    parts = {1: grpc.bytes_field(2, topic.encode()), 3: system, 4: b"body"}
+    request = grpc.bytes_field(1, b"".join(grpc.bytes_field(*part) for part in parts.items()))
+    address, method = broker.all_nodes["n1"]["grpcAddress"], "/apache.rocketmq.v2.MessagingService/SendMessage"
+    return next(grpc.call(address, method, request, metadata=[("x-mq-client-id", "producer")]))
+
+
 def stopped_group(checks, broker, client):
     client.commit("G", "Orders", 0)
     early = VOLUMEFUL * 2 // 5
@@ -83,9 +92,8 @@ def stopped_group(checks, broker, client):
     stored += early
     checks.check(0.5 < stored / VOLUMEFUL < 0.8, "a lone backlog takes most of the volume", stored)
     checks.check("group G has not consumed" in remark and "group delete G" in remark, "the refusal says why", remark)
-    with messaging.Client(broker.all_nodes["n1"]["grpcAddress"]) as producer:
-        answer = str(producer.send(messaging.message("Orders")))
-    checks.check("group G has not consumed" in answer, "a gRPC producer is told the same", answer)
+    answer = send_over_grpc(broker, "Orders")
+    checks.check(b"group G has not consumed" in answer, "a gRPC producer is told the same", answer)
     checks.check(problem(broker, "TopicRefused")["severity"] == "critical", "health reports the refusal")
     series = ('raftmq_backlog_remaining_seconds{group="G",topic="Orders"}', 0)
     e2e.await_that("the metric", SOON, lambda: series in broker.metrics("n1"))

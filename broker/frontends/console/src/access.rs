@@ -12,7 +12,10 @@ use raftmq_monitoring::{
     report::{Question, Report},
 };
 use raftmq_node::access::{Action, Caller, Permission, ViewCluster};
-use raftmq_peers::{broker::Broker, peer::members};
+use raftmq_peers::{
+    broker::{Broker, BrokerHandle},
+    peer::members,
+};
 use raftmq_remoting::RemotingCommand;
 use raftmq_remoting_clients::server::{call, call_leader};
 use raftmq_replica::machine::Machine;
@@ -77,7 +80,7 @@ pub(crate) fn settings(broker: &Broker) -> Settings {
 
 /// One request's access to the broker. Pages read the replicated state themselves, and ask here what they may show.
 pub(crate) struct Access {
-    pub broker: Arc<Broker>,
+    pub broker: BrokerHandle,
     pub caller: Caller,
     pub session: Option<Session>,
     pub(crate) is_tls: bool,

@@ -9,7 +9,7 @@ use axum::{
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use raftmq_auth::Credentials;
 use raftmq_node::access::Listener;
-use raftmq_peers::broker::Broker;
+use raftmq_peers::broker::{Broker, BrokerHandle};
 use raftmq_tls::Transport;
 use ring::{
     digest::{SHA256, digest},
@@ -25,7 +25,7 @@ use crate::{
 
 /// Signs users in and out.
 pub(crate) struct Authenticator {
-    broker: Arc<Broker>,
+    broker: BrokerHandle,
     sessions: Arc<Sessions>,
     /// Ends the name of the cookie. Browsers share cookies among the ports of a host, which may be several brokers.
     suffix: String,
@@ -39,7 +39,7 @@ impl Authenticator {
             format!("{} {}", status.incarnation, status.addresses.http).as_bytes(),
         );
         Self {
-            broker,
+            broker: broker.into(),
             sessions: Arc::default(),
             suffix: URL_SAFE_NO_PAD.encode(&node.as_ref()[..6]),
         }
@@ -105,7 +105,7 @@ impl Authenticator {
             None => client.by_header()?,
         };
         Ok(Arc::new(Access {
-            broker: Arc::clone(&self.broker),
+            broker: self.broker.clone(),
             caller,
             session,
             is_tls: self.is_tls(request),

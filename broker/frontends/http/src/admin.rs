@@ -30,7 +30,10 @@ use raftmq_node::{
     access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission, ViewCluster},
     error::{Cause, Error},
 };
-use raftmq_peers::{broker::Broker, refusal::Refusal};
+use raftmq_peers::{
+    broker::{Broker, BrokerHandle},
+    refusal::Refusal,
+};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{CatalogAnswer, CatalogRequest, LaneChange, SubscriptionGroupConfig, TopicConfig},
@@ -56,13 +59,16 @@ const UNREADY_AFTER: Duration = Duration::from_secs(5);
 /// Implements the admin service of a broker for one caller.
 #[derive(Clone, Debug)]
 pub struct Admin {
-    broker: Arc<Broker>,
+    broker: BrokerHandle,
     caller: Caller,
 }
 
 impl Admin {
     pub fn new(broker: Arc<Broker>, caller: Caller) -> Self {
-        Self { broker, caller }
+        Self {
+            broker: broker.into(),
+            caller,
+        }
     }
 
     /// For calls from within this process. Those of clients go through [`Self::authenticate`].

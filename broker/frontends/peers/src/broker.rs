@@ -1,7 +1,9 @@
 //! What the front ends of one broker share.
 
 use std::{
+    fmt,
     net::SocketAddr,
+    ops::Deref,
     sync::{
         Arc, OnceLock, Weak,
         atomic::{AtomicU64, Ordering},
@@ -85,6 +87,33 @@ pub struct BrokerParts {
 impl AsRef<ProduceService> for Broker {
     fn as_ref(&self) -> &ProduceService {
         &self.services.produce
+    }
+}
+
+/// A shared broker whose type is hidden from the compiler's proofs. It would show for each future that holds a broker that all
+/// parts of that are `Sync`, which triples the time to build a crate with many small handlers.
+#[derive(Clone)]
+pub struct BrokerHandle(Arc<dyn Deref<Target = Arc<Broker>> + Send + Sync>);
+
+impl From<Arc<Broker>> for BrokerHandle {
+    fn from(broker: Arc<Broker>) -> Self {
+        Self(Arc::new(Box::new(broker)))
+    }
+}
+
+impl Deref for BrokerHandle {
+    type Target = Arc<Broker>;
+
+    fn deref(&self) -> &Arc<Broker> {
+        &self.0
+    }
+}
+
+impl fmt::Debug for BrokerHandle {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("BrokerHandle")
+            .finish_non_exhaustive()
     }
 }
 
