@@ -66,6 +66,7 @@ def test_each_preview_names_the_groups(cluster, topic):
     assert "skipped" not in cluster.run(f"group reset billing {topic} --to earliest").stderr
     assert "skipped: 2 for group audit" in cluster.run(f"group clone-offsets billing audit -t {topic}").stderr
     unread = "group update billing --attribute retention.unread"
+    assert "has 3 unconsumed messages at a" in cluster.run(f"{unread}=6d").stderr
     assert "warning" not in cluster.run(f"{unread}=7d").stderr
     assert "has 3 unconsumed messages at a" in cluster.run(f"{unread}=7m").stderr
     assert "given up: 6 for group billing" in cluster.run("group delete billing").stderr

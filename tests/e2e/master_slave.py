@@ -105,6 +105,7 @@ class Broker(Server):
             # Full log files are deleted only on request, not at a fixed hour.
             "deleteWhen": f"{(time.localtime().tm_hour + 12) % 24:02d}",
             "fileReservedTime": 0,
+            "unreadRetention": 0,
             "namesrvAddr": namesrv,
             "brokerIP1": "127.0.0.1",
             "bindAddress": "127.0.0.1",

@@ -136,13 +136,12 @@ def small_volume(checks):
         remoting.create_topic(at, "T", 1)
         remoting.create_group(at, "e2e_pull")
         remoting.commit_offset(at, "e2e_pull", "T", 0, 0)
-        for _ in range(300):
+        for sent in range(300):
             e2e.await_that("room for a message", 30, lambda: accepts(at))
+            remoting.commit_offset(at, "e2e_pull", "T", 0, max(0, sent - 20))
         first = remoting.queue_bounds(at, "T", 0)[0]
-        with contextlib.closing(remoting.Connection(at)) as connection:
-            remoting.pull(connection, "T", 0, 0)
         skipped = group.metric("n1", "raftmq_messages_skipped_total")
-        checks.check(0 < first <= skipped < 300, "messages that a group misses are counted", (first, skipped))
+        checks.check(0 < first <= 279 and skipped == 0, "only consumed messages make room", (first, skipped))
         checks.check(end_of(group, "T") == 300, "a volume smaller than a segment takes more than its size")
 
 
@@ -157,8 +156,9 @@ def stuck_volume(checks):
         disks.mount("-o", "remount,size=256m", str(group.data / "n1"))
         group.start()
         remoting.create_topic(address(group), "Other", 1)
-        e2e.await_that("the cut of the backlog", 30, lambda: remoting.queue_bounds(at, "T", 0)[0] > 0)
-        checks.check(not accepts(at), "sends wait while the rest of the backlog cannot be copied")
+        e2e.await_that("a refusal", 30, lambda: "DiskFull" in str(group.status("n1").get("problems")))
+        is_whole = remoting.queue_bounds(at, "T", 0)[0] == 0
+        checks.check(is_whole and not accepts(at), "sends wait while the backlog cannot be copied")
         remoting.create_group(at, "e2e_pull")
         remoting.commit_offset(at, "e2e_pull", "T", 0, 170)
         e2e.await_that("room for a message", 30, lambda: accepts(at))

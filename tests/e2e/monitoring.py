@@ -199,7 +199,8 @@ def check_queries(checks, prometheus):
     names = set(re.findall(r"\b(?:\w+:)?raftmq_\w+(?::\w+)?", asked))
     names -= {"raftmq_cluster"}
     # These brokers have no certificates; alerts.py makes those alerts fire. test_archive_standby.py reads a standby's.
-    names = {name for name in names if not name.startswith(("raftmq_tls_", "raftmq_standby_"))}
+    # Nor do they have a backlog that fills a disk, whose metric backlogs.py reads.
+    names = {name for name in names if not name.startswith(("raftmq_tls_", "raftmq_standby_", "raftmq_backlog_"))}
     missing = [name for name in names if not prometheus.query(name) and name not in dashboards.EMPTY]
     checks.check(not missing, f"the {len(names)} metrics that alerts look at have data", missing)
 

@@ -25,6 +25,7 @@ SETTINGS = {
     "mappedFileSizeCommitLog": SEGMENT_BYTES,
     # A segment expires as soon as it is full, but is deleted only on request.
     "fileReservedTime": 0,
+    "unreadRetention": 0,
     # An hour in which the test does not run.
     "deleteWhen": f"{(time.localtime().tm_hour + 12) % 24:02d}",
     "flushIntervalCommitLog": 500,

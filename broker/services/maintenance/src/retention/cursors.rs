@@ -12,7 +12,10 @@ use raftmq_replica::{
     lag::{self, unbegun_lite_topics},
     machine::Machine,
 };
-use raftmq_state::State;
+use raftmq_state::{
+    State,
+    retention::{Retention, unread_ms},
+};
 
 /// Where a consumer group continues in a queue.
 #[derive(Clone, Debug)]
@@ -21,8 +24,18 @@ pub(super) struct GroupCursor {
     pub(super) next: u64,
     /// The offsets that the group has popped and not acknowledged; the lowest comes first.
     pub(super) popped: Vec<u64>,
-    /// Up to which age messages that the group has not consumed are retained. Unit: ms.
-    pub(super) unread_ms: Option<u64>,
+    /// Up to which age the group retains its backlog by its own settings, and by the broker's if it has none. Unit: ms.
+    own_ms: Option<u64>,
+    default_ms: Option<u64>,
+}
+
+impl GroupCursor {
+    /// Returns up to which age messages that the group has not consumed are retained, in a topic with this retention. A
+    /// preview passes one that the topic does not have yet. Unit: ms.
+    pub(super) fn unread_ms(&self, retention: Retention) -> Option<u64> {
+        self.own_ms
+            .max(self.default_ms.filter(|_| retention.time_ms.is_none()))
+    }
 }
 
 /// The positions of the consumer groups in all queues.
@@ -38,7 +51,6 @@ impl GroupCursors {
     /// May read the disk.
     pub(super) fn of_topics(node: &Node, is_wanted: impl Fn(&str) -> bool) -> Self {
         let (machine, config, mut cursors) = (&*node.machine, node.config(), Self::default());
-        let default_ms = config.retention.unread.ms();
         cursors.tracked = subscriptions::broadcast_topics(&machine.state());
         cursors.tracked.extend([
             name::TRACE_TOPIC.to_owned(),
@@ -58,14 +70,20 @@ impl GroupCursors {
                     .topics_of_group(&group)
                     .map(str::to_owned),
             );
+            let has_own = machine
+                .state()
+                .group(&group)
+                .is_some_and(|one| unread_ms(one).is_some());
+            let default_ms = config.retention.unread.ms().filter(|_| !has_own);
             for topic in topics.into_iter().filter(|topic| is_wanted(topic)) {
-                let unread_ms = machine.state().unread_ms((&group, &topic), default_ms);
+                let own_ms = machine.state().unread_ms((&group, &topic), None);
                 for (queue, (next, popped)) in group_offsets(machine, &group, &topic) {
                     let cursor = GroupCursor {
                         group: Arc::clone(&group),
                         next,
                         popped,
-                        unread_ms,
+                        own_ms,
+                        default_ms,
                     };
                     cursors.of_queues.entry(queue).or_default().push(cursor);
                 }

@@ -90,7 +90,8 @@ impl Held<'_> {
             let mut popped = cursor.popped.iter();
             let from = popped.find_map(|offset| self.first_absent(*offset, offset + 1));
             let from = from.or_else(|| self.first_absent(cursor.next, u64::MAX));
-            let Some(from) = from.filter(|_| is_alive(life_ms.max(cursor.unread_ms.unwrap_or(0))))
+            let Some(from) = from
+                .filter(|_| is_alive(life_ms.max(cursor.unread_ms(topic.retention).unwrap_or(0))))
             else {
                 continue;
             };

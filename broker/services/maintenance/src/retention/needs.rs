@@ -235,7 +235,7 @@ impl TopicQueues {
                     false => BacklogKind::Unconsumed,
                 };
                 Holder {
-                    life_ms: life_ms.max(cursor.unread_ms.unwrap_or(0)),
+                    life_ms: life_ms.max(cursor.unread_ms(self.retention).unwrap_or(0)),
                     ..Holder::lasting(kind, Some(Arc::clone(&cursor.group)))
                 }
             }
@@ -299,7 +299,10 @@ impl TopicQueues {
             .map(|next| if next <= first { begin } else { next });
         let mut retained = promised.min(dead_letter.or(given_up).unwrap_or(end));
         for cursor in own {
-            if let Some(age_ms) = cursor.unread_ms.filter(|_| cursor.next < retained) {
+            if let Some(age_ms) = cursor
+                .unread_ms(self.retention)
+                .filter(|_| cursor.next < retained)
+            {
                 retained = retained.min(cursor.next.max(younger(age_ms)?));
             }
         }
