@@ -248,8 +248,8 @@ class Comparison:
         old = {record for record in found if record.physical < cut.end}
         new = [record for record in found if record.physical >= cut.end]
         # Dead letters outlive their segments, and so does whatever a group was owed at the purge.
-        is_kept = lambda record: record.physical >= self.start or topic.startswith("%DLQ%") or record in old
-        wanted = set(filter(is_kept, before))
+        wanted = {record for record in before if record.physical >= self.start or topic.startswith("%DLQ%")}
+        wanted |= old & set(before)
         self.expect_none(f"messages of {topic} differ from the original's", map(dataclasses.astuple, old ^ wanted))
         if topic not in (*GROWING, POP_RETRIES):
             self.expect_none(f"messages were added to {topic}", (record.key for record in new))

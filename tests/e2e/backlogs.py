@@ -6,10 +6,11 @@ import contextlib
 import json
 import time
 
+import grpc
+
 import cluster as e2e
 import configured
 import disks
-import grpc
 import remoting
 from delivery import SOON, VERSION, Client, command
 from retention_pressure import LARGE, send

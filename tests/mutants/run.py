@@ -179,7 +179,7 @@ CHECKS = {
     "crash_points": cargo_test("raftmq-tests", "--test", "crash_points", "--profile", "dev"),
     "mishaps": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/mishaps.py"]),
     "repair": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/repair.py"]),
-    "retention": Command([*PROGRAM, "raftmq"], [sys.executable, "-m", "pytest", "tests/e2e/test_retention.py"]),
+    "pressure": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/retention_pressure.py"]),
     # Enough lives for a defect that shows itself often.
     "simulation": Lives(24, 200),
     # Few lives choose this fault by themselves.
