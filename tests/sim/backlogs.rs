@@ -298,6 +298,34 @@ struct Life {
 }
 
 impl Life {
+    fn new(seed: u64, cluster_seed: u64) -> Self {
+        let settings = NodeSettings {
+            segment_bytes: SEGMENT_BYTES,
+            ..NodeSettings::SMALL
+        };
+        let mut life = Self {
+            cluster: Cluster::new(settings, cluster_seed),
+            disks: DISKS[(seed % 3) as usize],
+            facts: Arc::default(),
+            purges: Purges::default(),
+            has_stalled: false,
+        };
+        lock(&life.cluster.ledger).keeps_payloads = true;
+        for node in &life.cluster.nodes {
+            node.disk()
+                .set_quota(Some(life.disks[usize::from(node.id) % 3]));
+        }
+        let expires = (seed % 2 == 1).then_some("fileReservedTime=0");
+        life.cluster.configure(
+            SETTINGS
+                .into_iter()
+                .chain(expires)
+                .map(str::to_owned)
+                .collect(),
+        );
+        life
+    }
+
     fn facts(&self) -> MutexGuard<'_, Facts> {
         self.facts.lock().expect("a panic ends the simulation")
     }
@@ -372,30 +400,7 @@ impl Life {
 /// Runs one seed.
 pub fn run(plan: Plan) -> Report {
     let mut random = Random::new(plan.seed);
-    let settings = NodeSettings {
-        segment_bytes: SEGMENT_BYTES,
-        ..NodeSettings::SMALL
-    };
-    let mut life = Life {
-        cluster: Cluster::new(settings, random.number()),
-        disks: DISKS[(plan.seed % 3) as usize],
-        facts: Arc::default(),
-        purges: Purges::default(),
-        has_stalled: false,
-    };
-    lock(&life.cluster.ledger).keeps_payloads = true;
-    for node in &life.cluster.nodes {
-        node.disk()
-            .set_quota(Some(life.disks[usize::from(node.id) % 3]));
-    }
-    let expires = (plan.seed % 2 == 1).then_some("fileReservedTime=0");
-    life.cluster.configure(
-        SETTINGS
-            .into_iter()
-            .chain(expires)
-            .map(str::to_owned)
-            .collect(),
-    );
+    let mut life = Life::new(plan.seed, random.number());
     let mut nemesis = Nemesis::new(random.number(), 10_000, false, Classes::default());
     // A member that is crowded out and a disk that is lost for good can leave no quorum.
     nemesis.elects = false;
