@@ -41,17 +41,18 @@ fn restart(cluster: &mut Cluster, members: &[usize]) {
 
 /// Makes these members purge their closed segments without a copy.
 fn drop_old_segments(cluster: &mut Cluster, members: &[usize]) {
+    let expiry = ["fileReservedTime=0", "unreadRetention=0"];
     for &at in members {
-        cluster.nodes[at]
-            .lines
-            .push("fileReservedTime=0".to_owned());
+        cluster.nodes[at].lines.extend(expiry.map(str::to_owned));
     }
     restart(cluster, members);
     for &at in members {
         let mut client = Client::new(Arc::clone(&cluster.clients_net));
         let broker = cluster.nodes[at].client_address();
         cluster.await_client(SOON_MS, async move { client.delete_expired(&broker).await });
-        cluster.nodes[at].lines.pop();
+        cluster.nodes[at]
+            .lines
+            .retain(|line| !expiry.contains(&line.as_str()));
     }
     cluster.step_until(8_000, |_| false);
     restart(cluster, members);

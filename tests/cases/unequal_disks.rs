@@ -287,9 +287,13 @@ fn a_backlog_stays_at_a_follower_whose_log_another_program_has_crowded_out() {
 
 #[test]
 fn a_backlog_without_room_at_a_quorum_stays_and_its_topic_waits() {
-    let (mut cluster, ..) = crowded_group(2);
+    let (mut cluster, _, crowded) = crowded_group(2);
     assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
     assert_eq!(send(&mut cluster, UNREAD), Outcome::Refused);
+    // The other program alone keeps them above the watermark.
+    for at in crowded {
+        crowd(&cluster, at, 54);
+    }
     consume_all(&mut cluster, 114);
 }
 
@@ -507,7 +511,9 @@ fn a_stuck_follower_with_a_longer_log_does_not_stop_a_leader_with_a_larger_disk(
 #[test]
 fn a_purge_that_waits_for_a_follower_outlasts_the_leadership() {
     let (mut cluster, ..) = group(11);
-    cluster.configure(vec!["fileReservedTime=0".to_owned()]);
+    cluster.configure(Vec::from(
+        ["fileReservedTime=0", "unreadRetention=0"].map(str::to_owned),
+    ));
     for at in 0..3 {
         cluster.nodes[at].kill(End::Killed);
         cluster.restart_later(at);
