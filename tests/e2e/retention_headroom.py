@@ -105,17 +105,21 @@ def former_segments_unread(checks, broker):
     count = 1_670
     with start(broker, {key: 2 * size for key, size in QUARTER.items()}) as client:
         subscribe(client, "Unread")
-        client.send("Unread", *[LARGE] * count)
+        # Sends to a backlog of this size are refused, so a reset makes it.
+        for offset in range(count):
+            client.send("Unread", LARGE)
+            client.commit("G", "Unread", offset + 1)
+        client.commit("G", "Unread", 0)
     with start(broker, {}) as client:
         turn_over(client)
         check_whole(checks, client, "Unread", count, "a backlog that fills the former segments stays")
 
 
 def early_warning(checks, broker):
-    """The backlog leaves just the room to copy a segment, and the segments stay large."""
+    """The backlog is a fifth below the size at which its topic is refused, which large segments lower."""
     with start(broker, QUARTER) as client:
         subscribe(client, "Unread")
-        client.send("Unread", *[LARGE] * 730)
+        client.send("Unread", *[LARGE] * 500)
         e2e.await_that("the warning", SOON, lambda: (AT_RISK, 1) in broker.metrics("n1"))
         checks.check(used_share(broker) < 0.75, "a lack of room for copies is reported before the disk is short")
 
