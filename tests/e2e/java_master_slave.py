@@ -33,6 +33,7 @@ SYSTEM_BUSY, TRIES = 2, 10
 CODES = {
     0: "SUCCESS",
     1: "SYSTEM_ERROR",
+    11: "SLAVE_NOT_AVAILABLE",
     12: "FLUSH_SLAVE_TIMEOUT",
     14: "SERVICE_NOT_AVAILABLE",
     19: "PULL_NOT_FOUND",
@@ -293,12 +294,12 @@ class Life:
         what = f"{self.side.name}: the {who} to register as {number}"
         e2e.await_that(what, java.JVM_TIMEOUT, lambda: self.registered_as(who) == number)
 
-    def await_in_sync(self):
+    def await_in_sync(self, master="master"):
         """Waits until the slave has caught up with its master."""
 
         def is_in_sync():
             with contextlib.suppress(OSError, remoting.Failed):
-                told = json.loads(remoting.ask(self.side.address("master"), master_slave.GET_HA_STATUS)[1])
+                told = json.loads(remoting.ask(self.side.address(master), master_slave.GET_HA_STATUS)[1])
                 return told["inSyncSlaveNums"] == 1 and all(one["diff"] == 0 for one in told["haConnectionInfo"])
             return False
 
@@ -410,6 +411,9 @@ class Life:
         what = f"{self.side.name}: the old master to register"
         e2e.await_that(what, java.JVM_TIMEOUT, lambda: self.registered_as("master") is not None)
         self.told["the old master returns as"] = f"broker {self.registered_as('master')}"
+        if self.registered_as("master") != 0:
+            # Until its slave has caught up, a SYNC_MASTER answers SLAVE_NOT_AVAILABLE.
+            self.await_in_sync(master="slave")
         key, answer = self.send("master")
         is_there = not self.lacks("slave", {key})
         self.told["a message for the old master"] = f"{answer}, {'at' if is_there else 'not at'} the new one"
