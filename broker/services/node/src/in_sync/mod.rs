@@ -29,6 +29,8 @@ use crate::{
 
 /// Interval at which the slaves in sync are counted and overdue sends are answered.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A check that is this late means that the master itself stood still, so that it could not hear its slaves.
+const STALL: Duration = Duration::from_secs(1);
 
 /// What a message needs besides the copy of this broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,7 +71,7 @@ impl InSync {
         let replicas: Vec<_> = replicas.collect();
         let count = count_in_sync(node, &replicas);
         self.count.store(count, Ordering::Relaxed);
-        *self.role_since.lock() = Some(Instant::now());
+        self.listen_anew();
     }
 
     /// Counts the brokers in sync, including this one.
@@ -99,18 +101,14 @@ impl InSync {
         if !rule.needs_slave || node.other_members().is_empty() {
             return Ok(Demand::Nothing);
         }
-        // A broker that has just become the master has yet to hear from its slaves.
+        // The count is up to a check old, and leaves out a slave that has only just returned.
         let timeout = Duration::from_millis(config.ha.slave_timeout_ms);
-        Ok(
-            match self
-                .role_since
-                .lock()
-                .is_some_and(|since| since.elapsed() < timeout)
-            {
-                true => Demand::Brokers(2),
-                false => Demand::AbsentSlave,
-            },
-        )
+        let is_awaited = !self.has_listened_for(timeout)
+            || count_in_sync(node, &node.consensus.replicas().borrow()) > 1;
+        Ok(match is_awaited {
+            true => Demand::Brokers(2),
+            false => Demand::AbsentSlave,
+        })
     }
 
     /// Calls `done` once enough brokers have the message, or with false if the slaves take too long.
@@ -143,6 +141,7 @@ async fn follow_slaves(node: Arc<Node>, in_sync: Arc<InSync>) {
     while node.config().ha.role != BrokerRole::SyncMaster {
         in_sync.begins.notified().await;
     }
+    in_sync.listen_anew();
     let mut silences = Silences::begin();
     let mut replicas = node.consensus.replicas();
     let mut looks = interval(CHECK_INTERVAL);
@@ -150,7 +149,10 @@ async fn follow_slaves(node: Arc<Node>, in_sync: Arc<InSync>) {
     loop {
         tokio::select! {
             biased;
-            _ = looks.tick() => {
+            due = looks.tick() => {
+                if !node.is_serving() || due.elapsed() >= STALL {
+                    in_sync.listen_anew();
+                }
                 let mut now = replicas.borrow().clone();
                 if node.is_serving() {
                     now = in_sync.counted(&mut silences, &now);

@@ -78,8 +78,8 @@ pub struct InSync {
     progress: Mutex<Progress>,
     /// Number of brokers in sync, including this one.
     pub(super) count: AtomicU32,
-    /// When the role of this broker has last changed.
-    pub(super) role_since: Mutex<Option<Instant>>,
+    /// Since when this broker has been the master, and has run without a pause.
+    listening_since: Mutex<Option<Instant>>,
     /// Notified when this broker may have become a `SYNC_MASTER`.
     pub(super) begins: Notify,
     /// Notified when a silent slave answers again.
@@ -131,6 +131,16 @@ impl InSync {
         for waiting in done {
             (waiting.done)(true);
         }
+    }
+
+    /// Notes that the silence of the slaves up to now says nothing about them.
+    pub(super) fn listen_anew(&self) {
+        *self.listening_since.lock() = Some(Instant::now());
+    }
+
+    pub(super) fn has_listened_for(&self, time: Duration) -> bool {
+        let since = *self.listening_since.lock();
+        since.is_some_and(|since| since.elapsed() >= time)
     }
 
     /// Signals that this broker may have become a `SYNC_MASTER`.
