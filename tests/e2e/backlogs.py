@@ -4,6 +4,7 @@
 import concurrent.futures
 import contextlib
 import json
+import subprocess
 import time
 
 import grpc
@@ -89,6 +90,10 @@ def stopped_group(checks, broker, client):
     warning = problem(broker, "UnreadAtRisk")
     is_told = warning["group"] == "G" and "MiB of Orders" in warning["message"] and "in about" in warning["message"]
     checks.check(is_told and "raftmq group delete G" in warning["advice"], "health warns of a backlog early", warning)
+    examined = subprocess.run(
+        [e2e.binary(), "doctor", "-c", broker.folder / "n1.conf"], capture_output=True, text=True, check=False
+    ).stdout
+    checks.check("backlog: group G has not consumed" in examined, "so does the doctor", examined)
     stored, remark = fill(client, "Orders")
     stored += early
     checks.check(0.5 < stored / VOLUMEFUL < 0.8, "a lone backlog takes most of the volume", stored)

@@ -8,6 +8,7 @@ Needs root.
 
 import argparse
 import contextlib
+import re
 import threading
 import time
 
@@ -22,7 +23,7 @@ from java_import import equal, refused
 from java_import_sites import eventually
 
 DELETE_TOPIC = 215
-FILLER, AGAIN, RETURNED = "filler", "again", "returned"
+FILLER, AGAIN, RETURNED, ABANDONED = "filler", "again", "returned", "abandoned"
 RETENTION = {"cleanResourceInterval": 500, "deleteWhen": ";".join(f"{hour:02}" for hour in range(24))}
 
 
@@ -80,6 +81,8 @@ def prepare(group, single, release):
     remoting.create_group(address, RETURNED)
     eventually("a first send", lambda: send(address, FILLER, b"first"))
     send(address, FILLER, b"x" * 100_000, 400)
+    remoting.create_group(address, ABANDONED)
+    remoting.commit_offset(address, ABANDONED, FILLER, 0, 1)
     for queue in range(2):
         send(address, AGAIN, b"former", 3, queue)
 
@@ -137,6 +140,8 @@ def run(checks):
             eventually("the need for consent", lambda: "behind a proxy" in site.run_import("--dry-run").stderr)
             refused(checks, site.run_import("--dry-run"), "--accept-loss", "what cannot be carried over needs consent")
         report = site.must_import("--dry-run", "--accept-loss")
+        warned = re.findall(r"group (\S+) has no consumer, and a backlog of (\d+)", report)
+        checks.check(warned == [(ABANDONED, "400")], "a rehearsal names the group without consumers", report)
         checks.check(f"topic {FILLER}: 401 messages" in report, "a rehearsal counts the messages of each topic", report)
         # RocketMQ's retention begins a minute after its start.
         time.sleep(max(0, started + 75 - time.monotonic()))

@@ -19,7 +19,7 @@ use raftmq_remoting::{
 };
 use raftmq_telemetry::health::node_name;
 
-use super::{DoctorArgs, DoctorError, finding::Finding, machine, peer_tls, security};
+use super::{DoctorArgs, DoctorError, backlogs, finding::Finding, machine, peer_tls, security};
 use crate::{
     admin_client::{self, ADDRESS_DEFAULT, AdminClientError, leads},
     config_args::load_copy,
@@ -195,6 +195,7 @@ impl Subject {
         let mut findings = self.peers().await;
         let (of_name_servers, members) = self.name_servers().await;
         findings.extend(of_name_servers);
+        findings.extend(backlogs::look(&self.connector, &self.config, &members).await);
         let told = join_all(
             members
                 .into_iter()

@@ -1,5 +1,6 @@
 //! `raftmq doctor`: checks the machine, the configuration and the group of a broker, and says what to change.
 
+mod backlogs;
 mod disk;
 mod finding;
 mod group;

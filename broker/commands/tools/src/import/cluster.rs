@@ -17,6 +17,7 @@ use super::{
     ImportArgs, cut_over,
     error::CommandError,
     feed::{self, Feed},
+    idle_groups,
     job::Job,
     link,
     output::{Itemised, Told, logged, say},
@@ -235,7 +236,9 @@ async fn examine(args: &ImportArgs, name: &Name) -> Result<Inventory, CommandErr
         old.broker_name.clone(),
     );
     let examined = blocking(move || options.rehearse(Some(broker), &told, &mut logged(&name)));
-    Ok(examined.await.map_err(io::Error::other)??)
+    let inventory = examined.await.map_err(io::Error::other)??;
+    idle_groups::warn(&old, master, &inventory).await?;
+    Ok(inventory)
 }
 
 async fn go_back(

@@ -24,6 +24,7 @@ use tokio::{
 use super::{
     ImportArgs, claim,
     error::CommandError,
+    idle_groups,
     job::{HURRIED_POLL, Job},
     link, locks,
     members::{Members, Presence, presence, presences},
@@ -52,11 +53,12 @@ const WAY_BACK: &str =
 /// Makes all checks that need no fence, unless an earlier attempt has gone further.
 pub(super) async fn rehearse(job: &mut Job<'_>) -> Result<(), CommandError> {
     let name = &job.config.broker_name;
-    let prepared = match is_sealed(job).await? {
-        true => Ok(()),
-        false => prepare(job).await.map(drop),
-    };
-    prepared.map_err(|error| error.of_name(name))
+    if is_sealed(job).await? {
+        return Ok(());
+    }
+    let (members, inventory) = prepare(job).await.map_err(|error| error.of_name(name))?;
+    let warned = idle_groups::warn(&job.old, &members.running[0].0, &inventory).await;
+    warned.map_err(|error| error.of_name(name))
 }
 
 pub(super) async fn run(job: &mut Job<'_>) -> Result<Option<Report>, CommandError> {
@@ -69,7 +71,7 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Option<Report>, CommandErro
     }
     let members = match is_sealed {
         true => None,
-        false => Some(Box::pin(prepare(job)).await?),
+        false => Some(Box::pin(prepare(job)).await?.0),
     };
     let (mut interrupted, limit) = (shutdown_signal()?, job.args.timeout);
     let stopped = async {
@@ -123,7 +125,7 @@ async fn is_sealed(job: &Job<'_>) -> Result<bool, CommandError> {
 }
 
 /// Catches up, notes what only running brokers can tell, and checks that the import would succeed.
-async fn prepare(job: &mut Job<'_>) -> Result<Members, CommandError> {
+async fn prepare(job: &mut Job<'_>) -> Result<(Members, Inventory), CommandError> {
     let is_remote = job.is_remote();
     if !is_remote {
         job.options.check_enough()?;
@@ -151,7 +153,7 @@ async fn prepare(job: &mut Job<'_>) -> Result<Members, CommandError> {
     // Before the fence, so that a slow consumer does not lengthen the pause.
     let locks = locks::held(&job.old, master, &job.config.broker_name).await?;
     job.note(|takeover| takeover.told.locks = locks)?;
-    job.catch_up().await.map(|()| members)
+    job.catch_up().await.map(|()| (members, inventory))
 }
 
 /// Read-only folders have the oldest files of the log, so without them it would only seem to begin later.

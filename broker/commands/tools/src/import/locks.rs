@@ -8,15 +8,16 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use raftmq_client::ClientError;
 use raftmq_import::HeldLocks;
 use raftmq_remoting::{
-    RemotingCommand, RequestCode, ResponseCode,
-    body::{self, ConsumerConnection, MessageQueue},
+    RemotingCommand, RequestCode,
+    body::{self, MessageQueue},
 };
 use serde::{Deserialize, de::IgnoredAny};
 
-use super::{error::CommandError, output::say, rocketmq::OldBrokers};
-
-/// Each call holds one of the 16 threads that RocketMQ has for admin requests, until its consumer has answered.
-const CALLS_AT_A_TIME: usize = 8;
+use super::{
+    error::CommandError,
+    output::say,
+    rocketmq::{ADMIN_CALLS_AT_A_TIME, OldBrokers},
+};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -82,7 +83,10 @@ pub(super) async fn held(
         })
     };
     let answers = stream::iter(consumers).map(ask);
-    let answers: Vec<_> = answers.buffer_unordered(CALLS_AT_A_TIME).collect().await;
+    let answers: Vec<_> = answers
+        .buffer_unordered(ADMIN_CALLS_AT_A_TIME)
+        .collect()
+        .await;
     Ok(answers.into_iter().flatten().collect())
 }
 
@@ -91,13 +95,9 @@ async fn consumers(old: &OldBrokers, leader: &str) -> Result<Vec<(String, String
     let request = RemotingCommand::request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
     let groups: Groups = old.call(leader, request).await?.body()?;
     let members = async |group: String| {
-        let request = RemotingCommand::request(RequestCode::GET_CONSUMER_CONNECTION_LIST)
-            .with_ext("consumerGroup", &group);
-        let answer = old.exchange(leader, request).await?;
-        if answer.code() == ResponseCode::CONSUMER_NOT_ONLINE {
+        let Some(online) = old.consumers_of(leader, &group).await? else {
             return Ok(Vec::new());
-        }
-        let online: ConsumerConnection = answer.success()?.body()?;
+        };
         if online.message_model == "BROADCASTING" || online.consume_type == "CONSUME_ACTIVELY" {
             return Ok(Vec::new());
         }
@@ -107,7 +107,10 @@ async fn consumers(old: &OldBrokers, leader: &str) -> Result<Vec<(String, String
             .collect())
     };
     let lists = stream::iter(groups.subscription_group_table.into_keys()).map(members);
-    lists.buffer_unordered(CALLS_AT_A_TIME).try_concat().await
+    lists
+        .buffer_unordered(ADMIN_CALLS_AT_A_TIME)
+        .try_concat()
+        .await
 }
 
 #[cfg(test)]

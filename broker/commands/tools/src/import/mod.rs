@@ -5,6 +5,7 @@ mod cluster;
 mod cut_over;
 mod error;
 mod feed;
+mod idle_groups;
 mod job;
 mod link;
 mod locks;

@@ -16,8 +16,8 @@ use raftmq_config::BrokerConfig;
 use raftmq_host::net::TcpNet;
 use raftmq_import::LeaderState;
 use raftmq_remoting::{
-    RemotingCommand, RequestCode,
-    body::{ClusterInfo, ConsumerOffsetSerializeWrapper, KvTable},
+    RemotingCommand, RequestCode, ResponseCode,
+    body::{ClusterInfo, ConsumerConnection, ConsumerOffsetSerializeWrapper, KvTable},
     config_text,
 };
 use serde::de::DeserializeOwned;
@@ -27,6 +27,8 @@ use super::error::CommandError;
 use crate::sign_in::tls_of;
 
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each call holds one of the 16 threads that RocketMQ has for admin requests, which may wait for a consumer.
+pub(super) const ADMIN_CALLS_AT_A_TIME: usize = 8;
 
 /// Until this time a broker refuses sends, with a code that producers retry. `brokerPermission` would not stop them.
 const FENCE_KEY: &str = "startAcceptSendRequestTimeStamp";
@@ -189,6 +191,21 @@ impl OldBrokers {
             values: config_text::entries(&answer.command.body),
             version: answer.command.ext_fields.text("version").to_owned(),
         })
+    }
+
+    /// Returns the consumers of a group that are connected to a broker; `None` if there are none.
+    pub(super) async fn consumers_of(
+        &self,
+        address: &str,
+        group: &str,
+    ) -> Result<Option<ConsumerConnection>, ClientError> {
+        let request = RemotingCommand::request(RequestCode::GET_CONSUMER_CONNECTION_LIST)
+            .with_ext("consumerGroup", group);
+        let answer = self.exchange(address, request).await?;
+        if answer.code() == ResponseCode::CONSUMER_NOT_ONLINE {
+            return Ok(None);
+        }
+        answer.success()?.body().map(Some)
     }
 
     /// Makes a call that must succeed.
