@@ -179,6 +179,8 @@ impl State {
             | Tag::SkipBacklog
             | Tag::SettleOrdered
             | Tag::EndLane
+            | Tag::ChangeSkipped
+            | Tag::NameTopic
             | Tag::ChangeCatalog
             | Tag::Pack
             | Tag::RaiseFloors
@@ -336,6 +338,7 @@ impl State {
             // O1, H2, P1: nothing must be left for a later topic with the same name.
             self.offsets.remove_topic(topic);
             self.claims.remove_topic(topic);
+            self.skipped.remove_topic(topic);
             self.locks.0.remove_topic(topic);
             self.pops.remove_topic(topic);
             self.half_messages.remove_topic(topic);
@@ -354,6 +357,8 @@ impl State {
         self.claims.remove_group(group, clean_offset);
         self.locks.0.remove_group(group);
         self.moves.remove_group(group);
+        self.skipped.remove_group(group);
+        self.named.0.remove_group(group);
         // If the consumer offsets stay, so do the popped messages before them, which are not acknowledged yet.
         if clean_offset {
             self.pops.remove_group(group);

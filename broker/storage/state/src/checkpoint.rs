@@ -46,6 +46,9 @@
 //!                       | count u32 (group)*
 //!     from version 21 on:
 //!               index of the first entry that the archive may compress u64
+//!     from version 22 on:
+//!               skipped see `skipped`
+//!               named   as offsets, with physical_offset u64 | time_ms u64 as the value of queue 0
 //!               CRC-32 of everything before it
 //! ```
 //! All numbers are little endian; JSON and text are preceded by a `u32` length. Equal states have equal bytes.
@@ -70,10 +73,12 @@ use crate::kept::Kept;
 use crate::lane::Lanes;
 use crate::level::{
     LEVEL_CATALOG, LEVEL_COMPRESSION, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_LANES, LEVEL_MAX,
-    LEVEL_MIN, LEVEL_MOVES, LEVEL_RETENTION, Level,
+    LEVEL_MIN, LEVEL_MOVES, LEVEL_OWED, LEVEL_RETENTION, Level,
 };
 use crate::lite::Subscriptions;
 use crate::moves::Moves;
+use crate::named::NamedStarts;
+use crate::skipped::SkippedTable;
 use crate::topic::TopicTable;
 use crate::user::UserTable;
 use crate::waiting_retries::WaitingRetries;
@@ -132,6 +137,10 @@ impl State {
         }
         if let Some(index) = self.compressible_from() {
             out.put_u64_le(index);
+        }
+        if self.level.0 >= LEVEL_OWED {
+            self.skipped.write(&mut out);
+            self.named.write(&mut out);
         }
         let checksum = crc32fast::hash(&out);
         out.put_u32_le(checksum);
@@ -208,6 +217,8 @@ impl State {
         let moves = read_if(version >= LEVEL_MOVES, reader, Moves::read)?;
         let lanes = read_if(version >= LEVEL_LANES, reader, Lanes::read)?;
         let compressible_from = read_if(version >= LEVEL_COMPRESSION, reader, |rest| rest.u64())?;
+        let skipped = read_if(version >= LEVEL_OWED, reader, SkippedTable::read)?;
+        let named = read_if(version >= LEVEL_OWED, reader, NamedStarts::read)?;
         Ok(Self {
             applied_index,
             level: Level(version),
@@ -231,6 +242,8 @@ impl State {
             kept,
             moves,
             lanes,
+            skipped,
+            named,
         })
     }
 

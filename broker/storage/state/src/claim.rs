@@ -23,6 +23,7 @@ use crate::{
     output::{Output, Reject},
     per_queue::PerQueue,
     pop_command::read_list,
+    skipped::SkipChange,
     topic::name_is_legal,
 };
 
@@ -108,6 +109,14 @@ pub enum ClaimChange {
     },
     /// Drops the record of a lane, if it was closed at this address.
     EndLane { lane: String, closed: u64 },
+    /// Changes the skipped messages.
+    Skipped(SkipChange),
+    /// Records a start here, or before the oldest message, unless the group has one in the topic.
+    Name {
+        group: String,
+        topic: String,
+        from_oldest: bool,
+    },
 }
 
 impl ClaimChange {
@@ -159,6 +168,16 @@ impl ClaimChange {
                 put_text(out, lane);
                 out.put_u64_le(*closed);
             }),
+            Self::Skipped(change) => change.encode(),
+            Self::Name {
+                group,
+                topic,
+                from_oldest,
+            } => EncodedCommand::build(Tag::NameTopic, 64, |out| {
+                put_text(out, group);
+                put_text(out, topic);
+                out.put_u8((*from_oldest).into());
+            }),
         }
     }
 
@@ -188,6 +207,12 @@ impl ClaimChange {
             Tag::EndLane => Self::EndLane {
                 lane: reader.text()?.to_owned(),
                 closed: reader.u64()?,
+            },
+            Tag::ChangeSkipped => Self::Skipped(SkipChange::read(reader)?),
+            Tag::NameTopic => Self::Name {
+                group: reader.text()?.to_owned(),
+                topic: reader.text()?.to_owned(),
+                from_oldest: reader.bool("from_oldest")?,
             },
             _ => {
                 let mut starts = Vec::new();
@@ -355,7 +380,8 @@ impl State {
     pub(crate) fn note_starts(&mut self, unstarted: Vec<(String, String)>, entry: &Entry<'_>) {
         for (group, topic) in unstarted {
             if self.offsets.in_topic(&group, &topic).is_some() {
-                self.claims.own.insert(&group, &topic, 0, Start::of(entry));
+                let start = self.named.take(&group, &topic).unwrap_or(Start::of(entry));
+                self.claims.own.insert(&group, &topic, 0, start);
                 self.claims.revision += 1;
             }
         }
@@ -404,6 +430,24 @@ impl State {
                 Ok(())
             }
             ClaimChange::EndLane { lane, closed } => self.end_lane((&lane, closed), at, out),
+            ClaimChange::Skipped(change) => self.change_skipped(change, at.time_ms),
+            ClaimChange::Name {
+                group,
+                topic,
+                from_oldest,
+            } => {
+                // The time stays, so that other broker names do not rewind the group.
+                let physical_offset = if from_oldest { 0 } else { at.physical_offset };
+                self.name_topic(
+                    &group,
+                    &topic,
+                    Start {
+                        physical_offset,
+                        ..at
+                    },
+                );
+                Ok(())
+            }
             ClaimChange::Leave { group, topic } => self.leave(&group, &topic),
             ClaimChange::Adopt(starts) => self.adopt(starts),
             ClaimChange::Broadcast { group, is_on: true } => {
@@ -428,6 +472,8 @@ impl State {
         self.pops.remove_pair(group, topic);
         self.locks.0.remove_pair(group, topic);
         self.moves.pending.remove_pair(group, topic);
+        self.skipped.remove_pair(group, topic);
+        self.named.0.remove_pair(group, topic);
         self.claims.own.remove_pair(group, topic);
         self.claims.adopted.remove_pair(group, topic);
         self.claims.revision += 1;

@@ -53,6 +53,9 @@
 //!  38  SkipBacklog    group | topic | count u32 (queue_id u32 | target u64)*
 //!  39  SettleOrdered  group | topic | queue_id u32 | count u32 (queue_offset u64)*
 //!  40  EndLane        group | address of its closing u64
+//!  41  ChangeSkipped  group | topic | 0 | skipper | queue_id u32 | runs  or 1 | queue_id u32 | runs
+//!                     or 2 | skipper | is_wanted u8  or 3 | skipper; see `skipped`
+//!  42  NameTopic      group | topic | from_oldest u8
 //! ```
 //! Text is `length u32 | UTF-8`, places are `base u64 | mask u64`. A tag is never reused for another meaning. The level
 //! of commands of feature level 1 is written as 0; see `level`. A token changes nothing in the state: it lets a
@@ -433,6 +436,7 @@ impl Command {
     }
 
     /// Decodes the body of a command found in `owner`.
+    #[expect(clippy::too_many_lines, reason = "one list of all commands")]
     pub(crate) fn from_raw(raw: &RawCommand<'_>, owner: &Bytes) -> Result<Self, DecodeError> {
         let body = raw.body;
         match raw.tag {
@@ -493,7 +497,9 @@ impl Command {
             | Tag::LeaveTopic
             | Tag::SkipBacklog
             | Tag::SettleOrdered
-            | Tag::EndLane => ClaimChange::from_raw(raw),
+            | Tag::EndLane
+            | Tag::ChangeSkipped
+            | Tag::NameTopic => ClaimChange::from_raw(raw),
             Tag::ChangeCatalog => read_config(body).map(Self::Catalog),
             Tag::Pack | Tag::RaiseFloors | Tag::ForgetPacks => {
                 Keep::from_raw(raw, owner).map(Self::Keep)

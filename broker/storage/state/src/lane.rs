@@ -186,6 +186,23 @@ impl State {
         owed.map(str::to_owned).collect()
     }
 
+    /// Returns a lane that has ended as one that was never open. Its canary may have sent retries back since.
+    pub fn ended_lane(&self, group: &str) -> Option<Lane> {
+        let base = LaneSettings(self.group(group)?).base()?;
+        self.lanes.is_void(group).then(|| Lane {
+            group: group.to_owned(),
+            base: base.to_owned(),
+            mark: Mark::default(),
+            opened: Start::default(),
+            closed: Some(0),
+        })
+    }
+
+    /// Whether a group is a lane, or has some. Its offsets then also count the messages of the others.
+    pub fn shares_topics(&self, group: &str) -> bool {
+        self.lanes.get(group).is_some() || !self.lanes.of_base(group).is_empty()
+    }
+
     /// Returns where a lane has opened, if it is owed this topic.
     pub(crate) fn start_of_lane(&self, group: &str, topic: &str) -> Option<Start> {
         let lane = self.lanes.get(group).filter(|_| !is_exempt(topic))?;

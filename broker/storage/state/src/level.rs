@@ -24,6 +24,7 @@
 //! | 19 | key-values `skipped`; between members, the filters of their consumers |
 //! | 20 | command 40 and checkpoint version 20 (lanes); between members and broker names, which groups are idle |
 //! | 21 | checkpoint version 21 (where this level began); compressed objects in the archive |
+//! | 22 | commands 41-42 and checkpoint version 22 (skipped messages, named starts); the attribute `lane.is.removed` |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -51,7 +52,7 @@ pub const LEVEL_FLOOR: u8 = 18;
 pub const LEVEL_OF_PEERS: u8 = 21;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 21;
+pub const LEVEL_MAX: u8 = 22;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub(crate) const LEVEL_GRPC: u8 = 6;
@@ -85,6 +86,9 @@ pub const LEVEL_LANES: u8 = 20;
 
 /// Level from which the archive compresses the log.
 pub(crate) const LEVEL_COMPRESSION: u8 = 21;
+
+/// Level from which skipped messages stay owed, and a group begins where it has first named a topic.
+pub const LEVEL_OWED: u8 = 22;
 
 impl Tag {
     /// The level that this command belongs to.
@@ -122,6 +126,7 @@ impl Tag {
             Self::ChangeMoves | Self::LeaveTopic => LEVEL_MOVES,
             Self::SkipBacklog | Self::SettleOrdered => LEVEL_RECEIPTS,
             Self::EndLane => LEVEL_LANES,
+            Self::ChangeSkipped | Self::NameTopic => LEVEL_OWED,
         }
     }
 }

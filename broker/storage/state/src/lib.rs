@@ -31,6 +31,7 @@ pub mod level;
 pub mod limits;
 pub mod lite;
 mod moves;
+mod named;
 mod output;
 mod payload;
 mod per_queue;
@@ -43,6 +44,7 @@ mod redrive;
 pub mod retention;
 mod schedule;
 mod skip;
+pub mod skipped;
 mod timer;
 mod topic;
 mod transaction;
@@ -67,6 +69,7 @@ pub use crate::{
     invariant::{InvariantId, Violation},
     key_value::{Drain, KeyValues},
     moves::{Move, MoveChange, MoveKind, Moves},
+    named::NamedStarts,
     output::{Appended, ApplyError, EntryPosition, Output, Reject, Reply},
     payload::{
         PAYLOAD_HEADER_BYTES, PayloadBuilder, changes_metadata, decode_payload, store_timestamp_of,
@@ -131,6 +134,10 @@ pub struct State {
     pub moves: Moves,
     /// Which groups get the marked messages of others.
     pub lanes: lane::Lanes,
+    /// What groups are owed behind their offsets.
+    pub skipped: skipped::SkippedTable,
+    /// Where groups have named topics in which they have no offset yet.
+    pub named: NamedStarts,
 }
 
 impl State {
@@ -163,6 +170,12 @@ impl State {
     /// The subscription group with this name.
     pub fn group(&self, group: &str) -> Option<&Arc<SubscriptionGroupConfig>> {
         self.groups.get(group)
+    }
+
+    /// Whether a group may not consume, because it is paused or is a lane of a group that is.
+    pub fn is_paused(&self, group: &str) -> bool {
+        let is_disabled = |name: &str| self.group(name).is_some_and(|one| !one.consume_enable);
+        is_disabled(group) || (self.lanes.get(group)).is_some_and(|lane| is_disabled(&lane.base))
     }
 
     /// Queue offset of the next message for the group; `None` if it never committed one.

@@ -57,6 +57,20 @@ pub(crate) const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 /// has an offset in every queue.
 pub(crate) const ADOPTED_STARTS_MAX: usize = 1 << 18;
 
+/// Most starts of groups in topics that they have only named. Unit: (group, topic) pairs. Each is kept only until the
+/// group's first offset there.
+pub(crate) const NAMED_STARTS_MAX: usize = 1 << 18;
+
+/// From this many runs of skipped messages on, no more are recorded. Unit: runs of consecutive offsets. 16 bytes each in a
+/// checkpoint.
+pub(crate) const SKIPPED_RUNS_MAX: usize = 1 << 20;
+
+/// The same limit for one group, so that a group whose members disagree for good does not stop the releases of others.
+pub(crate) const GROUP_SKIPPED_RUNS_MAX: usize = SKIPPED_RUNS_MAX / 4;
+
+/// The same for the filters and lanes that have skipped messages for one group in one topic.
+pub(crate) const SKIPPERS_MAX: usize = 64;
+
 /// Most pending moves; beyond this, the oldest are dropped. Unit: (group, topic, queue_id) triples. 29 bytes each in a
 /// checkpoint.
 pub const MOVES_MAX: usize = 1 << 18;

@@ -323,6 +323,8 @@ impl Held {
             | Tag::SkipBacklog
             | Tag::SettleOrdered
             | Tag::EndLane
+            | Tag::ChangeSkipped
+            | Tag::NameTopic
             | Tag::ChangeCatalog
             // The records of a pack were stored before, and stay as they are.
             | Tag::Pack

@@ -59,7 +59,7 @@ impl State {
         (0..).zip(queues.map(|queue| queue.next_offset)).collect()
     }
 
-    /// Sets the group's offsets to `targets`, and discards its pops and its retries in the topic.
+    /// Sets the group's offsets to `targets`, and discards its pops, its skipped messages and its retries in the topic.
     ///
     /// Both happen in one step. If the target is 100 and a consumer has popped message 100 since the leader chose that
     /// target, the pop is discarded, but the offset goes back to 100, so the message is delivered again.
@@ -80,6 +80,7 @@ impl State {
         };
         self.commit_offsets(commits(topic, targets), entry)?;
         self.pops.remove_pair(group, topic);
+        self.skipped.remove_pair(group, topic);
         for retry in self.pop_retry_topics(group, topic) {
             let ends = commits(&retry, self.queue_ends(&retry));
             self.pops.remove_pair(group, &retry);

@@ -51,6 +51,8 @@ pub(crate) enum Tag {
     SkipBacklog = 38,
     SettleOrdered = 39,
     EndLane = 40,
+    ChangeSkipped = 41,
+    NameTopic = 42,
 }
 
 impl Tag {

@@ -5,6 +5,7 @@
 //! | the base | `lane.LANE` | `PROPERTY:VALUE` | whoever opens the lane; removing it closes the lane |
 //! | the base | `lane.closed.LANE` | the same | the broker, until the lane ends |
 //! | the lane | `lane.of.base` | the base | the broker; it stays after the end |
+//! | the lane | `lane.is.removed` | `true` | the broker, from a removal until the lane is resumed or opened again |
 //!
 //! The value has a colon because `mqadmin` splits attributes at `=`.
 
@@ -15,11 +16,12 @@ use raftmq_remoting::body::SubscriptionGroupConfig;
 pub const PREFIX: &str = "lane.";
 const CLOSED_PREFIX: &str = "lane.closed.";
 pub const BASE: &str = "lane.of.base";
+pub const REMOVED: &str = "lane.is.removed";
 /// Longest name, and longest value, of a mark. Unit: bytes.
 const PART_BYTES_MAX: usize = 128;
 
 /// The property, with its value, that sends a message to a lane.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Mark {
     pub property: String,
     pub value: String,
@@ -75,7 +77,7 @@ impl Phase {
     pub fn of_key(key: &str) -> Option<(&str, Self)> {
         match key.strip_prefix(CLOSED_PREFIX) {
             Some(lane) => Some((lane, Self::Closed)),
-            None if key == BASE => None,
+            None if key == BASE || key == REMOVED => None,
             None => Some((key.strip_prefix(PREFIX)?, Self::Open)),
         }
     }
@@ -89,6 +91,11 @@ impl<'a> LaneSettings<'a> {
     /// The base of which the group is or was a lane.
     pub fn base(self) -> Option<&'a str> {
         self.0.attributes.get(BASE).map(String::as_str)
+    }
+
+    /// Whether the group is a lane whose messages go to its base.
+    pub fn is_removed(self) -> bool {
+        !self.0.consume_enable && self.0.attributes.contains_key(REMOVED)
     }
 
     /// The lanes of the group that have not ended.
