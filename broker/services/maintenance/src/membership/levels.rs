@@ -50,7 +50,7 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Makes one attempt to give a new group its first level, or to bring old data to the floor.
+/// Makes one attempt to give a new group its first level, or to bring old data to the floor at least.
 async fn reach_floor(node: &Node) {
     let allowed = node.config().raft.feature_level_max;
     if node.machine.is_new() {
@@ -70,7 +70,8 @@ async fn reach_floor(node: &Node) {
         end_process("raftFeatureLevelMax holds the data below the floor");
         return sleep(REST_INTERVAL).await;
     } else {
-        LEVEL_FLOOR
+        let common = node.consensus.common_level();
+        next_level(LEVEL_FLOOR, allowed.min(LEVEL_MAX), common).unwrap_or(LEVEL_FLOOR)
     };
     let command = Command::RaiseLevel { level }.encode();
     match node.proposer.propose_in_term(command, term).await {
