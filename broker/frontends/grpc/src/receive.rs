@@ -1,5 +1,5 @@
-//! ReceiveMessage: a pop of all queues of one broker name. Order and attempts come from the group, not from the
-//! client's settings, which may be at another member or still on their way.
+//! ReceiveMessage: a pop of all queues of one broker name. Order and attempts come from the group and the topic, not
+//! from the client's settings, which may be at another member or still on their way.
 
 mod rotation;
 
@@ -8,7 +8,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use futures::future::{BoxFuture, join_all};
 use raftmq_consume::pop::{
     Expression, Polled, PopMessages, Popped, Queues, Start,
-    attempts::{Attempt, Attempts},
+    attempts::{Attempt, Attempts, is_ordered_by_topic},
     lite::PopLite,
 };
 use raftmq_host::{
@@ -20,7 +20,9 @@ use raftmq_proto::v2::{
     ChangeInvisibleDurationRequest, Code, FilterExpression, FilterType, Message,
     ReceiveMessageRequest, Resource,
 };
-use raftmq_remoting::{message::views, properties::PROPERTY_LITE_TOPIC};
+use raftmq_remoting::{
+    body::SubscriptionGroupConfig, message::views, properties::PROPERTY_LITE_TOPIC,
+};
 use raftmq_state::lite::GroupSettings;
 use tokio::{
     runtime,
@@ -357,14 +359,27 @@ impl Poll {
         group.is_some_and(|group| GroupSettings(&group).parent().is_some())
     }
 
-    fn attempts(&self) -> Attempts {
-        let group = self.gateway.broker.node.group(&self.asked.group);
-        group.map_or(Attempts::UNLIMITED, |group| Attempts::of(&group))
+    /// Also returns whether only the topic asks for order.
+    fn attempts(&self) -> (Attempts, bool) {
+        let node = &self.gateway.broker.node;
+        // The pop creates a missing group with these settings.
+        let new = || SubscriptionGroupConfig::new(&self.asked.group).into();
+        let group = node.group(&self.asked.group).unwrap_or_else(new);
+        let mut attempts = Attempts::of(&group);
+        let by_topic = !attempts.is_ordered
+            && node.topic(&self.asked.topic, |topic| {
+                is_ordered_by_topic(&group, topic)
+            }) == Some(true);
+        attempts.is_ordered |= by_topic;
+        (attempts, by_topic)
     }
 
     /// Returns `None` if the client has left or changed its filter.
     async fn take(&self, is_lite: bool) -> Result<Option<Polled<Popped>>, Failure> {
         let (broker, caller, asked) = (&self.gateway.broker, &self.call.caller, &self.asked);
+        let (attempts, is_ordered_by_topic) = self.attempts();
+        // A push consumer chooses at its start whether it processes a batch in order, whatever it subscribes to later.
+        let may_reorder = is_ordered_by_topic && asked.invisible_ms.is_none();
         let pop = PopMessages {
             queues: Queues {
                 group: &asked.group,
@@ -372,12 +387,13 @@ impl Poll {
                 queue_id: None,
             },
             messages_max: asked.batch_size as usize,
+            per_queue_max: if may_reorder { 1 } else { usize::MAX },
             invisible_ms: asked
                 .invisible_ms
                 .unwrap_or_else(|| broker.config().grpc_invisible_ms),
             wait: self.time_left(),
-            start: Start::Newest,
-            order: self.attempts().is_ordered.then_some(&asked.attempt_id),
+            start: Start::Unchosen,
+            order: attempts.is_ordered.then_some(&asked.attempt_id),
             filter: Some(expression_of(&asked.filter)),
             drops_other_tags: false,
         };
@@ -405,7 +421,7 @@ impl Poll {
         is_lite: bool,
         memory: &mut Vec<Result<Permit, NoRoom>>,
     ) -> (Vec<Message>, Vec<(String, Withheld)>) {
-        let attempts = self.attempts();
+        let (attempts, _) = self.attempts();
         let (mut messages, mut withheld, mut bytes) = (Vec::new(), Vec::new(), 0);
         for queue in &popped.queues {
             messages.reserve(queue.offsets.len());

@@ -98,7 +98,11 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
         response = response
             .with_ext("otherBrokerNames", names.join(" "))
             .with_ext("refusingBrokerNames", refusing.join(" "))
-            .with_ext("paused", monitoring.is_paused(group));
+            .with_ext("paused", monitoring.is_paused(group))
+            .with_ext(
+                "sharesTopics",
+                broker.node.machine.state().shares_topics(group),
+            );
     }
     let offsets = &broker.services.offsets;
     if let Some(count) = wanted("topic").and_then(|topic| offsets.discarded_by_skip(group, topic)) {

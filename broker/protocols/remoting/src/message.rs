@@ -260,7 +260,11 @@ impl MessageRecord {
     pub fn origin_topic(&self) -> Option<&str> {
         let property = |name| self.properties.get(name);
         let popped = || name::popped_topic(&self.topic, property(PROPERTY_ORIGIN_GROUP)?);
-        let named = property(PROPERTY_DLQ_ORIGIN_TOPIC).or_else(|| property(PROPERTY_RETRY_TOPIC));
+        let retried = property(PROPERTY_RETRY_TOPIC);
+        let named = match retried {
+            Some(topic) if name::is_dlq_topic(topic) => retried,
+            _ => property(PROPERTY_DLQ_ORIGIN_TOPIC).or(retried),
+        };
         let origin = named.or_else(popped);
         origin.filter(|origin| *origin != self.topic && self.is_returned())
     }
@@ -282,6 +286,15 @@ impl MessageRecord {
             self.properties.remove(PROPERTY_DLQ_ORIGIN_TOPIC);
             self.properties.remove(PROPERTY_ORIGIN_GROUP);
             self.properties.remove(PROPERTY_ORIGIN_UNVERIFIED);
+        }
+    }
+
+    /// Makes a dead letter that a group has consumed a message of the topic that has it, without the attempts of the group
+    /// that gave it up. Call it before the message becomes a retry or a dead letter of its consumer.
+    pub fn adopt_dead_letter(&mut self) {
+        if name::is_dlq_topic(&self.topic) {
+            self.reconsume_times = 0;
+            self.properties.set(PROPERTY_RETRY_TOPIC, &self.topic);
         }
     }
 
@@ -401,6 +414,17 @@ pub fn patch_physical_offset(record: &mut [u8], physical_offset: u64) {
 pub fn patch_store_timestamp(record: &mut [u8], store_timestamp_ms: u64) {
     let sys_flag = i32::from_be_bytes(array_at(record, SYS_FLAG_AT));
     patch(record, store_timestamp_at(sys_flag), store_timestamp_ms);
+}
+
+/// Writes the reconsumeTimes of an encoded record.
+///
+/// # Panics
+/// If `record` is shorter than its fixed fields.
+pub fn patch_reconsume_times(record: &mut [u8], times: i32) {
+    let sys_flag = i32::from_be_bytes(array_at(record, SYS_FLAG_AT));
+    let store_host_bytes = if sys_flag & STORE_HOST_V6 == 0 { 8 } else { 20 };
+    let at = store_timestamp_at(sys_flag) + size_of::<u64>() + store_host_bytes;
+    record[at..at + size_of::<i32>()].copy_from_slice(&times.to_be_bytes());
 }
 
 /// Writes `host` as the storeHost of the consecutive records in `records`. A record whose storeHost

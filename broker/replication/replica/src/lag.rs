@@ -26,8 +26,11 @@ const LITE_TOPICS_AT_A_TIME: usize = 512;
 pub struct QueueLag {
     /// The queue's number in the consume queue.
     pub number: u32,
-    /// The group's offset, less what it has popped and not acknowledged; `None` if it has not consumed from this queue.
+    /// The group's offset, less the messages before it that are popped and not acknowledged, or skipped and still owed;
+    /// `None` if it has not consumed from this queue.
     pub committed: Option<u64>,
+    /// The offset of the oldest message that is skipped and still owed.
+    pub first_skipped: Option<u64>,
     /// Offset of the next message to be stored. For a closed lane with a backlog, that of the first one after its closing.
     pub end: u64,
     /// Whether consumers are told of the queue. A topic that has shrunk has others too.
@@ -47,6 +50,20 @@ impl QueueLag {
             false => 0,
         }
     }
+
+    /// Returns the offset of the oldest message that waits for the group, or of one near it. May read the disk.
+    #[must_use]
+    pub fn oldest(&self, machine: &Machine) -> Option<u64> {
+        let messages = Some(self.messages(machine)).filter(|count| *count > 0)?;
+        let skipped =
+            (self.first_skipped).map(|first| first.max(machine.index().bounds(self.number).0));
+        Some((self.end - messages).min(skipped.unwrap_or(u64::MAX)))
+    }
+}
+
+/// Counts the messages before a group's offset in a queue that it has not finished.
+fn unfinished(state: &State, queue: (&str, &str, u32), offset: u64) -> u64 {
+    state.pops.count_in(queue.0, queue.1, queue.2) + state.skipped.owed_before(queue, offset)
 }
 
 /// Returns how many of the messages from `min` to `end` wait for a group with this offset.
@@ -100,6 +117,7 @@ pub fn topics_of(machine: &Machine, group: &str) -> Vec<String> {
         retries.any(|queue| queue.next_offset > 0) || state.schedule.waiting_retries(group) > 0;
     let topics = (state.offsets.topics_of_group(group))
         .chain(adopted_topics(&state, group))
+        .chain(state.skipped.topics_of_group(group))
         .chain(of_base.iter().map(String::as_str))
         .chain(has_retries.then_some(retry.as_str()))
         .chain(parent_of(&state, group));
@@ -131,11 +149,14 @@ pub fn queues_of(machine: &Machine, group: &str, topic: &str) -> Vec<QueueLag> {
     };
     let committed = |queue_id| {
         let offset = state.consumer_offset(group, topic, queue_id)?;
-        Some(offset.saturating_sub(state.pops.count_in(group, topic, queue_id)))
+        Some(offset.saturating_sub(unfinished(&state, (group, topic, queue_id), offset)))
     };
     let queues = (0..).zip(&found.queues).map(|(queue_id, queue)| QueueLag {
         number: queue.number,
         committed: committed(queue_id),
+        first_skipped: (state.skipped.owed((group, topic, queue_id)))
+            .filter_map(|offsets| Some(offsets.bounds()?.0))
+            .min(),
         end: queue.next_offset,
         is_readable: queue_id < found.config.read_queue_nums,
     });
@@ -197,6 +218,7 @@ pub fn lite_queue(state: &State, group: &str, name: &str) -> Option<QueueLag> {
     Some(QueueLag {
         number: queue.number,
         committed: state.consumer_offset(group, name, 0),
+        first_skipped: None,
         end: queue.next_offset,
         is_readable: false,
     })

@@ -226,6 +226,7 @@ impl Services {
             clients: Arc::clone(&clients),
             commits: Arc::clone(&commits),
             produce: Arc::clone(&produce),
+            asked: Default::default(),
         });
 
         let membership = Arc::new(MembershipService::new(

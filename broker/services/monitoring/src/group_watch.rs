@@ -90,12 +90,13 @@ impl GroupWatch {
         for (group, topic, loss) in node.all_losses() {
             let age_ms = now_ms.saturating_sub(loss.last_ms);
             if age_ms <= REPORTED_MS && !name::is_system_group(&group) {
-                let trouble = GroupTrouble::new(
+                let mut trouble = GroupTrouble::new(
                     Cause::MessagesLost,
                     (&group, &topic),
                     loss.recent,
                     age_ms / 1_000,
                 );
+                trouble.is_estimate = node.machine.state().shares_topics(&group);
                 found.troubles.push(trouble);
             }
         }
@@ -152,6 +153,7 @@ fn read(node: &Node, sessions: &Sessions, firsts: &Firsts) -> Found {
                     age_ms / 1_000,
                 );
                 trouble.paused = is_paused(node, &group);
+                trouble.is_estimate = machine.state().shares_topics(&group);
                 let has_oldest = |queue_id: u32| {
                     let queue = queues.get(queue_id as usize).map(std::slice::from_ref);
                     queue.is_some_and(|queue| Lag::of(machine, queue).since_ms == since_ms)

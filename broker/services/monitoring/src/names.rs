@@ -158,12 +158,11 @@ impl Lag {
     pub(super) fn of(machine: &Machine, queues: &[QueueLag]) -> Self {
         let mut sum = Self::default();
         for queue in queues {
-            let messages = queue.messages(machine);
-            if messages == 0 {
+            let Some(oldest) = queue.oldest(machine) else {
                 continue;
-            }
-            sum.messages += messages;
-            match machine.index().read(queue.number, queue.end - messages, 1) {
+            };
+            sum.messages += queue.messages(machine);
+            match machine.index().read(queue.number, oldest, 1) {
                 Ok(oldest) => {
                     let times = oldest.iter().map(|unit| unit.store_timestamp_ms);
                     sum.since_ms = times.chain(sum.since_ms).min();

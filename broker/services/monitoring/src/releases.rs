@@ -18,7 +18,7 @@ use super::{
     watch::{Lasting, SPREADING},
 };
 
-/// How long skipped messages can be replayed. Unit: ms.
+/// How long skipped messages that are only counted can be replayed. Unit: ms.
 const SKIP_KEPT_MS: u64 = 7 * 86_400_000;
 
 /// The skipped messages of a group in a topic that a replay may bring.
@@ -26,6 +26,8 @@ struct Replayable {
     group: String,
     topic: String,
     messages: u64,
+    /// Whether they stay until they are delivered.
+    is_owed: bool,
     /// When the last one was skipped. Unit: ms since 1970.
     last_ms: u64,
 }
@@ -52,6 +54,11 @@ impl MonitoringService {
                 let mut trouble = GroupTrouble::new(cause, (&group, ""), 0, 0);
                 ids.truncate(CONSUMERS_MAX);
                 trouble.consumers = ids;
+                if difference == Difference::Filters {
+                    (trouble.topic, trouble.filters) =
+                        self.sessions.differing_filters(&group).unwrap_or_default();
+                    trouble.filters.truncate(CONSUMERS_MAX);
+                }
                 troubles.push(trouble);
             }
         }
@@ -59,7 +66,7 @@ impl MonitoringService {
         let now_ms = self.node.clock.now_ms();
         for one in self.replayable() {
             let age_ms = now_ms.saturating_sub(one.last_ms);
-            if age_ms <= REPORTED_MS && !name::is_system_group(&one.group) {
+            if (one.is_owed || age_ms <= REPORTED_MS) && !name::is_system_group(&one.group) {
                 let reader = (one.group.as_str(), one.topic.as_str());
                 let seconds = age_ms / 1_000;
                 troubles.push(GroupTrouble::new(
@@ -89,19 +96,14 @@ impl MonitoringService {
                 let age_ms = now_ms.saturating_sub(skip.last_ms);
                 let key = || format!("skip {group} {topic} {}", skip.expression);
                 // A new leader has not heard all members at once.
-                let is_void = !is_replayable(node, &self.sessions, (&group, &topic), skip)
+                let is_void = (skip.is_unwanted
+                    || !is_replayable(node, &self.sessions, (&group, &topic), skip))
                     && lasting.has_lasted(key(), SPREADING);
-                !exists || age_ms > SKIP_KEPT_MS || is_void && age_ms > REPORTED_MS
+                !exists
+                    || !skip.is_exact && age_ms > SKIP_KEPT_MS
+                    || is_void && age_ms > REPORTED_MS
             };
-            let (over, kept): (Vec<_>, Vec<_>) = self
-                .sessions
-                .skips
-                .of(node, &group, &topic)
-                .into_iter()
-                .partition(is_over);
-            if !over.is_empty() {
-                let _ = turn.replace((&group, &topic), kept).await;
-            }
+            let _ = turn.forget((&group, &topic), is_over).await;
         }
     }
 
@@ -113,6 +115,7 @@ impl MonitoringService {
             Some(Replayable {
                 last_ms: skips.iter().map(|skip| skip.last_ms).max()?,
                 messages: skips.iter().map(|skip| skip.messages).sum(),
+                is_owed: skips.iter().any(|skip| skip.is_exact),
                 group,
                 topic,
             })

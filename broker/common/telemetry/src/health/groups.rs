@@ -31,6 +31,12 @@ pub struct GroupTrouble {
     /// Whether somebody has paused the group.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// Whether `messages` is only an upper bound, because the group shares its topics with a lane or a base.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_estimate: bool,
+    /// The filters of the members, if they differ in `topic`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub filters: Vec<String>,
 }
 
 impl GroupTrouble {
@@ -44,6 +50,8 @@ impl GroupTrouble {
             seconds,
             consumers: Vec::new(),
             paused: false,
+            is_estimate: false,
+            filters: Vec::new(),
         }
     }
 
@@ -62,6 +70,22 @@ impl GroupTrouble {
 fn messages(parts: &[&GroupTrouble]) -> u64 {
     let each = parts.iter().map(|part| part.messages);
     each.fold(0, u64::saturating_add)
+}
+
+/// Returns words such as `3 messages` or `at most 3 messages`.
+fn amount(parts: &[&GroupTrouble], noun: &str) -> String {
+    let is_estimate = parts.iter().any(|part| part.is_estimate);
+    let bound = if is_estimate { "at most " } else { "" };
+    format!("{bound}{}", counted(messages(parts), noun))
+}
+
+/// Names the filters that differ, if any are known.
+fn filters(parts: &[&GroupTrouble]) -> String {
+    let part = parts.iter().find(|part| !part.filters.is_empty());
+    part.map_or_else(String::new, |part| {
+        let quoted = Vec::from_iter(part.filters.iter().map(|one| format!("\"{one}\"")));
+        format!(" to {}: {}", part.topic, quoted.join(" and "))
+    })
 }
 
 /// Returns one finding for each cause and group, those with the most messages first.
@@ -139,7 +163,7 @@ fn finding(reason: &str, group: &str, parts: &[&GroupTrouble]) -> Finding {
     let is = |cause: Cause| reason == cause.name();
     let (message, advice) = if is(Cause::MessagesLost) {
         let (lost, ago) = (
-            counted(count, "unread message"),
+            amount(parts, "unread message"),
             parts.iter().map(|part| part.seconds).min(),
         );
         (
@@ -189,7 +213,7 @@ fn of_lag((who, word): (&str, &str), parts: &[&GroupTrouble]) -> (String, String
     let age = parts.iter().map(|part| part.seconds).max();
     let behind = format!(
         "behind by {}{}, and the oldest has waited for {}",
-        counted(messages(parts), "message"),
+        amount(parts, "message"),
         topics(parts),
         span(age.unwrap_or(0))
     );
@@ -233,18 +257,20 @@ fn of_members(
                 span(ago.unwrap_or(0))
             ),
             format!(
-                "finish the release, and then run `raftmq group reset {word} {topic} --to skipped`"
+                "finish the release. If the broker has not delivered them a minute later, run `raftmq group reset {word} \
+                 {topic} --to skipped`"
             ),
         )
     } else if is(Cause::SubscriptionsDiffer) {
         (
             format!(
-                "the members of {who} have different subscriptions{}",
+                "the members of {who} have different subscriptions{}{}",
+                filters(parts),
                 consumers(", above all", parts)
             ),
             format!(
-                "give them the same ones; `raftmq group show {word}` lists them. A member with another filter skips \
-                 messages, and one without a topic leaves its share of the queues unread"
+                "give them the same ones; `raftmq group show {word}` lists them. A member with another filter holds \
+                 messages up, and one without a topic leaves its share of the queues unread"
             ),
         )
     } else if is(Cause::ModelsDiffer) {

@@ -144,6 +144,9 @@ impl Survey {
         for vitals in contacts.flat_map(|contact| &mut contact.vitals) {
             let troubles = vitals.group_troubles.iter_mut().flatten();
             for trouble in troubles.chain(&mut vitals.group_notes) {
+                if !shows_group(&trouble.group) || !shows_topic(&trouble.topic) {
+                    trouble.filters.clear();
+                }
                 if !shows_group(&trouble.group) {
                     trouble.group.clear();
                     trouble.consumers.clear();

@@ -31,7 +31,7 @@ impl HealthMetrics {
             skipped_messages: labelled_gauge(
                 registry,
                 "group_skipped_messages",
-                "Messages that a member of a consumer group has passed while another subscribed to them, until they are replayed; set by the leader only.",
+                "Messages that a member of a consumer group has passed while another subscribed to them, until they are delivered or replayed; set by the leader only.",
                 &["group", "topic"],
             ),
             paused_groups: labelled_gauge(

@@ -89,9 +89,7 @@ impl LeaderCall for Link {
                 () = sleep_until((call.deadline - LEADER_TIMEOUT).min(Instant::now() + POLL_TIME)) => {}
             }
         }
-        let policy = node
-            .group(&self.profile.group)
-            .map(|group| GroupPolicy::of(&group));
+        let policy = GroupPolicy::of(node, &self.profile);
         Ok(Told { policy, commands })
     }
 }

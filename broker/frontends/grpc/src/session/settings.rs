@@ -2,7 +2,8 @@
 
 use std::iter;
 
-use raftmq_consume::pop::attempts::Attempts;
+use raftmq_consume::pop::attempts::{Attempts, is_ordered_by_topic};
+use raftmq_node::Node;
 use raftmq_proto::{
     Duration,
     v2::{self, ClientType, Code, retry_policy::Strategy, settings::PubSub},
@@ -42,7 +43,18 @@ pub(super) struct GroupPolicy {
 }
 
 impl GroupPolicy {
-    pub(super) fn of(group: &SubscriptionGroupConfig) -> Self {
+    /// Returns the policy for a consumer, if its group exists. It consumes in order if all its topics ask for that.
+    pub(super) fn of(node: &Node, client: &Profile) -> Option<Self> {
+        let group = node.group(&client.group)?;
+        let is_ordered = |one: &Topic| {
+            node.topic(&one.name, |topic| is_ordered_by_topic(&group, topic)) == Some(true)
+        };
+        let mut policy = Self::of_group(&group);
+        policy.is_fifo |= !client.topics.is_empty() && client.topics.iter().all(is_ordered);
+        Some(policy)
+    }
+
+    fn of_group(group: &SubscriptionGroupConfig) -> Self {
         let retry = &group.group_retry_policy;
         let (delays, multiplier) = match (
             &*retry.kind,

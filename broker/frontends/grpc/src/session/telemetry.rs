@@ -265,10 +265,7 @@ async fn join(session: &Session, profile: &Profile) -> Result<Option<GroupPolicy
         .iter()
         .flatten()
         .find_map(|told| told.policy.clone());
-    let Some(policy) = told.or_else(|| {
-        node.group(&profile.group)
-            .map(|group| GroupPolicy::of(&group))
-    }) else {
+    let Some(policy) = told.or_else(|| GroupPolicy::of(node, profile)) else {
         let unknown = || {
             Failure::new(
                 Code::ConsumerGroupNotFound,

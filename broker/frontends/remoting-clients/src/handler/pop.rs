@@ -87,12 +87,13 @@ fn pop_of(fields: &ExtFields) -> Result<PopMessages<'_>, Refusal> {
     Ok(PopMessages {
         queues,
         messages_max: messages_max_of(fields),
+        per_queue_max: usize::MAX,
         invisible_ms: unsigned(fields.lenient_i64("invisibleTime").unwrap_or(0)),
         // Counted from now: the client's timestamp is from its own clock.
         wait: Duration::from_millis(unsigned(fields.lenient_i64("pollTime").unwrap_or(0))),
         start: match fields.lenient_i32("initMode") {
-            Some(1) => Start::Newest,
-            _ => Start::Oldest,
+            None | Some(0) => Start::Oldest,
+            Some(_) => Start::Newest,
         },
         order: is_ordered.then(|| fields.text("attemptId")),
         filter: (!text.is_empty()).then_some(Expression { kind, text }),

@@ -13,6 +13,10 @@ pub struct GroupFilters {
     /// The topics for which members that share offsets have different filters.
     pub differing_topics: Vec<String>,
     pub skipped: Vec<SkippedMessages>,
+    /// The newest filters of its remoting members, which outlast them.
+    pub stored: Vec<TopicFilter>,
+    /// The lanes of the group that have not ended.
+    pub lanes: Vec<String>,
 }
 
 /// A connected consumer, as its own heartbeats describe it.

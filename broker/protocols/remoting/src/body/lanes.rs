@@ -87,4 +87,6 @@ pub struct HandedOver {
     pub has_more: bool,
     /// Popped messages, and retries that wait for their delay. They can be handed over when they are due.
     pub pending: u64,
+    /// Whether the broker hands over what is left without further requests.
+    pub goes_on: bool,
 }

@@ -92,6 +92,14 @@ pub struct GroupTotals {
     pub lanes: Vec<String>,
 }
 
+impl GroupTotals {
+    /// Whether its lag may include messages of its lanes, or of its base.
+    #[must_use]
+    pub fn is_upper_bound(&self) -> bool {
+        self.lag > 0 && (self.lane.is_some() || !self.lanes.is_empty())
+    }
+}
+
 /// The traffic and the lag of a topic or a consumer group in one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

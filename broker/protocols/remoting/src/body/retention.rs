@@ -34,6 +34,9 @@ pub struct GroupLoss {
     /// Empty for all the groups that the caller may not see.
     pub group: String,
     pub messages: u64,
+    /// Whether `messages` is only an upper bound, because the group shares the topic with a lane or a base.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub estimated: bool,
 }
 
 impl GroupLoss {
@@ -42,18 +45,22 @@ impl GroupLoss {
 
     #[must_use]
     pub fn new(group: String, messages: u64) -> Self {
-        Self { group, messages }
+        Self {
+            group,
+            messages,
+            estimated: false,
+        }
     }
 
     /// Adds up the parts of each group. The largest loss comes first.
     pub fn summed(parts: impl Iterator<Item = Self>) -> Vec<Self> {
-        let mut sums = BTreeMap::<String, u64>::new();
-        for Self { group, messages } in parts {
-            let sum = sums.entry(group).or_default();
-            *sum = sum.saturating_add(messages);
+        let mut sums = BTreeMap::<String, Self>::new();
+        for part in parts {
+            let sum = (sums.entry(part.group.clone())).or_insert_with(|| Self::new(part.group, 0));
+            sum.messages = sum.messages.saturating_add(part.messages);
+            sum.estimated |= part.estimated;
         }
-        let each = sums.into_iter();
-        let mut all = Vec::from_iter(each.map(|(group, messages)| Self { group, messages }));
+        let mut all = Vec::from_iter(sums.into_values());
         all.sort_by_key(|loss| std::cmp::Reverse(loss.messages));
         all
     }
@@ -64,6 +71,7 @@ impl GroupLoss {
         let (named, others) = losses.split_at(losses.len().min(Self::LISTED_MAX));
         let mut parts = Vec::from_iter(named.iter().map(|loss| match loss.group.as_str() {
             "" => format!("{} for groups that you may not see", loss.messages),
+            group if loss.estimated => format!("at most {} for group {group}", loss.messages),
             group => format!("{} for group {group}", loss.messages),
         }));
         if !others.is_empty() {

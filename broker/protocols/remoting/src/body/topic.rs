@@ -82,6 +82,12 @@ impl TopicConfig {
     pub fn is_ordered(&self) -> bool {
         is_ordered(self.order, &self.attributes)
     }
+
+    /// Whether its type is FIFO.
+    #[must_use]
+    pub fn is_fifo(&self) -> bool {
+        (self.attributes.get("message.type")).is_some_and(|kind| kind == "FIFO")
+    }
 }
 
 /// Like [`TopicConfig::is_ordered`], for the flag `order` and the attributes of a topic.

@@ -6,7 +6,7 @@ use std::ops::Range;
 use raftmq_remoting::name;
 use raftmq_state::{State, lane::Lane};
 
-use super::{QueueLag, first_from, queues_of, topics_of};
+use super::{QueueLag, first_from, queues_of, topics_of, unfinished};
 use crate::machine::Machine;
 
 /// Returns the offsets of a queue whose messages lie at these addresses. In doubt it returns more.
@@ -39,8 +39,11 @@ pub(super) fn narrow(
     let owed = offsets_of(machine, queue, span);
     let state = machine.state();
     let offset = state.consumer_offset(lane, topic, queue_id).unwrap_or(0);
-    let popped = state.pops.count_in(lane, topic, queue_id);
-    match offset.clamp(owed.start, owed.end).saturating_sub(popped) {
+    let unfinished = unfinished(&state, (lane, topic, queue_id), offset);
+    match offset
+        .clamp(owed.start, owed.end)
+        .saturating_sub(unfinished)
+    {
         committed if committed < owed.end => {
             (queue.committed, queue.end) = (Some(committed), owed.end)
         }
@@ -66,6 +69,8 @@ pub struct Backlog {
     /// In the topics of its base, and in those of its retries.
     pub unread: Vec<Unread>,
     pub popped: u64,
+    /// Messages that one canary has passed while another subscribed to them, and the base did not.
+    pub skipped: u64,
     /// Retries that wait for their delay.
     pub delayed: u64,
 }
@@ -85,7 +90,11 @@ impl Backlog {
 
     fn look(machine: &Machine, lane: &Lane) -> Self {
         let (group, mut backlog) = (&lane.group, Self::default());
-        for topic in topics_of(machine, group) {
+        let mut topics = topics_of(machine, group);
+        if machine.state().lanes.is_void(group) {
+            topics.push(name::retry_topic(group));
+        }
+        for topic in topics {
             let span = machine.state().lanes.span(group, &topic);
             for (queue_id, queue) in (0..).zip(queues_of(machine, group, &topic)) {
                 let owed = span
@@ -95,6 +104,9 @@ impl Backlog {
                 let state = machine.state();
                 let committed = state.consumer_offset(group, &topic, queue_id);
                 backlog.popped += state.pops.count_in(group, &topic, queue_id);
+                backlog.skipped += state
+                    .skipped
+                    .owed_before((group, &topic, queue_id), u64::MAX);
                 // An offset before the first message that is left shows a loss, which whoever passes it counts.
                 let offsets = match committed {
                     Some(offset) if offset < first && owed.start <= first => offset..owed.end,
@@ -116,7 +128,7 @@ impl Backlog {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.unread.is_empty() && self.popped + self.delayed == 0
+        self.unread.is_empty() && self.popped + self.skipped + self.delayed == 0
     }
 }
 

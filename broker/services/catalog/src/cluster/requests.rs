@@ -98,7 +98,8 @@ impl CatalogService {
                     let text = format!("topic {} cannot be resized in order: {why}", patch.topic);
                     return Err(Error::new(Cause::Conflict, text));
                 }
-                self.change(&|draft: &mut Draft<'_>| topics::patch(draft, patch))
+                let timing = self.timing(&patch.topic).await;
+                self.change(&|draft: &mut Draft<'_>| topics::patch(draft, patch, timing))
                     .await
             }
             CatalogRequest::CancelResize { topic } => {
@@ -194,6 +195,9 @@ impl CatalogService {
         let mut reached = None;
         // One at a time, because each has to be carried out before it counts as late.
         for name in names {
+            if kind == Kind::Group {
+                self.check_no_canary(name).await?;
+            }
             let order = DeletionOrder {
                 id: random_number().max(1),
                 log: 0,

@@ -506,10 +506,7 @@ fn keys_of(topic: &str) -> [(Kind, String); 2] {
 /// Returns when the oldest message was stored that a group has not finished. One that cannot be read counts as old.
 fn oldest_unfinished_ms(machine: &Machine, group: &str, topic: &str) -> Option<u64> {
     let queues = lag::queues_of(machine, group, topic).into_iter();
-    let firsts = queues.filter_map(|queue| {
-        let count = Some(queue.messages(machine)).filter(|count| *count > 0)?;
-        Some((queue.number, queue.end - count))
-    });
+    let firsts = queues.filter_map(|queue| Some((queue.number, queue.oldest(machine)?)));
     let stored_ms =
         firsts
             .chain(unread_lite_topics(machine, group, topic))

@@ -197,8 +197,13 @@ fn check_open<'a>(
     }
 }
 
-/// Changes a topic under all names. The attributes of the patch are marked as changes.
-pub(super) fn patch(draft: &mut Draft<'_>, patch: &TopicPatch) -> Result<(), Error> {
+/// Changes a topic under all names. The attributes of the patch are marked as changes. `timing` says whether an ordered
+/// topic that exists is in use, so that its keys must move in order.
+pub(super) fn patch(
+    draft: &mut Draft<'_>,
+    patch: &TopicPatch,
+    timing: Timing,
+) -> Result<(), Error> {
     let (topic, members) = (&patch.topic, draft.members().clone());
     let mut record = load(draft, topic);
     if let Some(config) = local(draft, topic, &record).filter(|_| !record.is_live()) {
@@ -239,10 +244,11 @@ pub(super) fn patch(draft: &mut Draft<'_>, patch: &TopicPatch) -> Result<(), Err
         let text = format!("topic {topic} exists in the catalog; `raftmq topic update` changes it");
         return Err(Error::new(Cause::Conflict, text));
     }
-    let timing = if patch.in_order || patch.write_queues.is_none() && !is_new {
-        Timing::InOrder
-    } else {
-        Timing::AtOnce
+    let timing = match is_new {
+        _ if patch.in_order => Timing::InOrder,
+        true => Timing::AtOnce,
+        false if patch.write_queues.is_none() => Timing::InOrder,
+        false => timing,
     };
     store(draft, topic, record, timing);
     Ok(())

@@ -93,6 +93,7 @@ impl MetadataService {
                 &|name| self.node.group(name).map(Arc::unwrap_or_clone),
                 group,
             )?;
+            self.catalog.check_no_canary(group).await?;
         }
         let (bypass, clean_offset) = (self.catalog.bypass().await, request.clean_offset);
         for group in &request.groups {

@@ -96,6 +96,11 @@ impl MetadataService {
                     .check_opening((&config.group_name, lane), false)
                     .await?;
             }
+            for key in config.attributes.keys() {
+                if let Some((lane, Phase::Open)) = key.strip_prefix('-').and_then(Phase::of_key) {
+                    self.catalog.check_closing(lane).await?;
+                }
+            }
         }
         let Some(bypass) = self.catalog.bypass().await else {
             return self.catalog.put_groups(&configs).await;

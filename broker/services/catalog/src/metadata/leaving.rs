@@ -95,7 +95,7 @@ impl MetadataService {
             .skips
             .turn(node)
             .await
-            .replace((group, topic), Vec::new())
+            .forget((group, topic), |_| true)
             .await?;
         // Last, so that the request finds the group again after a failure.
         let (group, topic) = (group.to_owned(), topic.to_owned());

@@ -3,6 +3,9 @@
 //! Messages and retries become retries of the base, with all their attempts. One command stores the copies and moves the
 //! lane past the originals, so a repeated request or a new leader stores none twice. If the base pops, `pop/stranded.rs`
 //! moves them on. Dead letters become those of the base.
+//!
+//! The command asks for that, and so can count. What it leaves, and what a canary sends back after the end of its lane, the
+//! leader hands over by itself.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,21 +18,24 @@ use raftmq_node::{
     error::{Cause, Error},
 };
 use raftmq_remoting::{
-    body::HandedOver,
-    message::{MessageRecord, views},
-    name,
-    properties::PROPERTY_RETRY_TOPIC,
+    body::HandedOver, message::MessageRecord, name, properties::PROPERTY_RETRY_TOPIC,
 };
 use raftmq_replica::lag::lanes::Unread;
-use raftmq_state::{Command, Pop, Redrive, Reject, Reply, lane::Lane};
+use raftmq_state::{
+    Command, Pop, Redrive, Reject, Reply, State,
+    lane::{Lane, settings::LaneSettings},
+    skipped::SkipStep,
+};
 use raftmq_telemetry::advice::shell_word;
 use tokio::time::Instant;
 
-use super::{LaneService, READS_WITHIN};
+use super::{LaneService, READS_WITHIN, records_in};
 use crate::pull::read::Found;
 
 /// One request begins no further step after this time. Tools wait 3 s for an answer.
 const REQUEST_TIME: Duration = Duration::from_millis(500);
+/// The leader goes on with a removal once no request has come for this long.
+const COMMAND_GONE: Duration = Duration::from_secs(5);
 
 /// Hands some messages of a lane that is closed and paused to its base.
 #[derive(Debug)]
@@ -66,11 +72,7 @@ impl<'a> BaseFilters<'a> {
     /// If that is unknown, or the base would not get them.
     pub(super) fn wanted(&mut self, found: &Found) -> Result<Vec<MessageRecord>, Error> {
         let mut wanted = Vec::new();
-        for view in views(&found.body) {
-            let record =
-                view.and_then(|view| MessageRecord::decode(&found.body.slice_ref(view.record())));
-            let mut record =
-                record.map_err(|error| Error::new(Cause::InvalidMessage, error.to_string()))?;
+        for mut record in records_in(found)? {
             record.forget_claimed_origin();
             let popped = name::popped_topic(&record.topic, &self.lane.group);
             let origin = record
@@ -90,43 +92,69 @@ impl<'a> BaseFilters<'a> {
                 .any(|one| one.judge(address, properties) == Verdict::Delivered)
             {
                 wanted.push(record);
+            } else if !self.is_running(&origin) {
+                // The log has only the newest filter, and another member may return with a wider one.
+                return Err(self.no_member());
             }
         }
         Ok(wanted)
     }
 
+    /// Fails if the base is known to read no retries.
+    pub(super) fn check_retries(&self) -> Result<(), Error> {
+        let base = &self.lane.base;
+        let Some(reason) = self.service.produce.why_no_retries(base) else {
+            return Ok(());
+        };
+        let text = format!(
+            "group {base} would not get the lane's messages: {reason}. Close the lane instead, and run the old version under its name"
+        );
+        Err(Error::new(Cause::Conflict, text))
+    }
+
+    fn is_running(&self, topic: &str) -> bool {
+        let (clients, base) = (&self.service.clients, &self.lane.base);
+        let members = clients.sessions().subscribers(base, topic, Asker::Unknown);
+        let reads = |way| clients.activity().reads_any(base, way, READS_WITHIN);
+        !members.clustering.is_empty()
+            || clients.sessions().has_consumers(base)
+            || reads(Way::Pull)
+            || reads(Way::Pop)
+    }
+
+    fn no_member(&self) -> Error {
+        let text = format!(
+            "no member of group {} has reached this broker. Start its consumers, or after a failover wait up to 30 s for \
+             their next heartbeat",
+            self.lane.base
+        );
+        Error::new(Cause::Conflict, text)
+    }
+
     fn of_topic(&self, topic: &str) -> Result<Vec<Selection>, Error> {
         let (LaneService { node, clients, .. }, base) = (self.service, &self.lane.base);
         let refuse = |text: String| Err(Error::new(Cause::Conflict, text));
-        if let Some(reason) = self.service.produce.why_no_retries(base) {
-            return refuse(format!(
-                "group {base} would not get the lane's messages: {reason}. Close the lane instead, and run the old version under its name"
-            ));
-        }
+        self.check_retries()?;
         let mut filters = clients
             .sessions()
             .subscribers(base, topic, Asker::Unknown)
             .clustering
             .to_vec();
-        let reads = |way| clients.activity().reads_any(base, way, READS_WITHIN);
-        let is_running = !filters.is_empty()
-            || clients.sessions().has_consumers(base)
-            || reads(Way::Pull)
-            || reads(Way::Pop);
-        let has_started = {
+        let (has_started, has_begun) = {
             let state = node.machine.state();
             filters.extend(
                 subscriptions::stored(&state, base, topic)
                     .as_ref()
                     .map(Subscription::new),
             );
-            state.has_started(base, topic)
+            (
+                state.has_started(base, topic),
+                is_removed(&state, self.lane),
+            )
         };
-        if !is_running {
-            return refuse(format!(
-                "no member of group {base} has reached this broker. Start its consumers, or after a failover wait up to \
-                 30 s for their next heartbeat"
-            ));
+        // A removal begins only while the base is seen to read retries. It goes on if the base stops later.
+        if !self.is_running(topic) && (!has_begun || filters.is_empty()) {
+            return Err(self.no_member());
         }
         if filters.is_empty() && has_started {
             return refuse(format!(
@@ -150,12 +178,27 @@ impl<'a> BaseFilters<'a> {
     }
 }
 
+fn is_removed(state: &State, lane: &Lane) -> bool {
+    lane.closed.is_some()
+        && state
+            .group(&lane.group)
+            .is_some_and(|one| LaneSettings(one).is_removed())
+}
+
+fn has_unread_retries(state: &State, group: &str) -> bool {
+    let topic = name::retry_topic(group);
+    let mut queues = (0..).zip(state.topic(&topic).into_iter().flat_map(|one| &one.queues));
+    queues.any(|(id, queue)| {
+        state.consumer_offset(group, &topic, id).unwrap_or(0) < queue.next_offset
+    })
+}
+
 impl LaneService {
     pub async fn hand_over(
         &self,
         asked: Authorized<'_, HandOverLane<'_>>,
     ) -> Result<HandedOver, Error> {
-        let (node, mut handed) = (&self.node, HandedOver::default());
+        let node = &self.node;
         let (lane, is_running) = {
             let state = node.machine.state();
             let is_running = state
@@ -164,7 +207,7 @@ impl LaneService {
             (state.lanes.get(asked.lane).cloned(), is_running)
         };
         let Some(lane) = lane else {
-            return Ok(handed);
+            return Ok(HandedOver::default());
         };
         asked
             .caller()
@@ -173,17 +216,86 @@ impl LaneService {
             let text = format!("lane {} is not closed and paused", lane.group);
             return Err(Error::new(Cause::Conflict, text));
         }
+        self.asked.lock().insert(lane.group.clone(), Instant::now());
+        let mut handed = self.hand_over_some(&lane).await?;
+        handed.goes_on = is_removed(&node.machine.state(), &lane);
+        let count = handed.messages + handed.dead_letters + handed.unwanted;
+        if count > 0 {
+            asked.record_change(&format!("{count} messages of Group:{}", lane.group));
+        }
+        Ok(handed)
+    }
+
+    /// Takes one step for each removed or ended lane that no command attends to. Returns whether any has got further.
+    pub(super) async fn finish_removals(&self) -> bool {
+        let (mut lanes, ended) = {
+            let state = self.node.machine.state();
+            let removed = state.lanes.iter().filter(|lane| is_removed(&state, lane));
+            let ended = state
+                .lanes
+                .declared()
+                .filter(|lane| has_unread_retries(&state, lane));
+            (
+                Vec::from_iter(removed.cloned()),
+                Vec::from_iter(ended.filter_map(|lane| state.ended_lane(lane))),
+            )
+        };
+        {
+            let mut asked = self.asked.lock();
+            asked.retain(|group, _| lanes.iter().any(|lane| lane.group == *group));
+            lanes.retain(|lane| {
+                asked
+                    .entry(lane.group.clone())
+                    .or_insert_with(Instant::now)
+                    .elapsed()
+                    >= COMMAND_GONE
+            });
+        }
+        let mut has_moved = false;
+        for lane in lanes.iter().chain(&ended) {
+            match self.hand_over_some(lane).await {
+                Ok(handed) if handed.has_moved => {
+                    has_moved = true;
+                    let HandedOver {
+                        messages,
+                        dead_letters,
+                        unwanted,
+                        ..
+                    } = handed;
+                    tracing::info!(
+                        lane = lane.group,
+                        messages,
+                        dead_letters,
+                        unwanted,
+                        "handed what a lane has left to its base"
+                    );
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::debug!(lane = lane.group, %error, "failed to hand over what a lane has left; trying again")
+                }
+            }
+        }
+        has_moved
+    }
+
+    async fn hand_over_some(&self, lane: &Lane) -> Result<HandedOver, Error> {
+        let mut handed = HandedOver::default();
         // What the canary has committed is not handed over.
-        self.commits.flush(node).await;
-        self.hear_of_members(&lane).await;
-        let (began, backlog) = (Instant::now(), self.backlog(&lane).await?);
-        let mut filters = BaseFilters::new(self, &lane);
+        self.commits.flush(&self.node).await;
+        self.hear_of_members(lane).await;
+        let (began, backlog) = (Instant::now(), self.backlog(lane).await?);
+        let mut filters = BaseFilters::new(self, lane);
+        if backlog.skipped > 0 {
+            self.forget_skipped(lane).await?;
+            (handed.unwanted, handed.has_moved) = (backlog.skipped, true);
+        }
         (handed.has_more, handed.pending) =
             (!backlog.unread.is_empty(), backlog.popped + backlog.delayed);
         for mut unread in backlog.unread {
             while began.elapsed() < REQUEST_TIME
                 && self
-                    .carry(&lane, &mut unread, &mut filters, &mut handed)
+                    .carry(lane, &mut unread, &mut filters, &mut handed)
                     .await?
             {}
         }
@@ -194,11 +306,25 @@ impl LaneService {
             .await?;
         (handed.dead_letters, handed.has_more) = (moved, handed.has_more || had_any);
         handed.has_moved |= moved > 0;
-        let count = handed.messages + handed.dead_letters + handed.unwanted;
-        if count > 0 {
-            asked.record_change(&format!("{count} messages of Group:{}", lane.group));
-        }
         Ok(handed)
+    }
+
+    /// Gives up what one canary has skipped for another. The base did not subscribe to it, or it would be owed to the base.
+    async fn forget_skipped(&self, lane: &Lane) -> Result<(), Error> {
+        let mut commands = Vec::new();
+        {
+            let (state, group) = (self.node.machine.state(), lane.group.as_str());
+            for topic in state.skipped.topics_of_group(group) {
+                let skippers = state
+                    .skipped
+                    .of(group, topic)
+                    .map(|(skipper, _)| skipper.clone());
+                commands.extend(
+                    skippers.map(|skipper| SkipStep::Forget { skipper }.command((group, topic))),
+                );
+            }
+        }
+        self.node.propose_all(commands).await
     }
 
     /// Asks the other brokers for their filters, unless a member of the base is here. One may just have reached them.

@@ -1,4 +1,5 @@
-//! The messages of lanes: counts them, and hands them to the base when a release is rolled back.
+//! What releases leave behind: counts the messages of lanes, hands them to the base when a release is rolled back
+//! (`hand_over.rs`), and hands skipped messages to their group (`skipped.rs`). One task does all that in the leader.
 //!
 //! `raftmq_state::lane` decides whose a message is, and `raftmq_catalog` opens, closes and ends lanes.
 //!
@@ -6,22 +7,32 @@
 //! The leader therefore moves its offsets up to the first message that is really the lane's.
 
 mod hand_over;
+mod skipped;
 mod status;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use raftmq_groups::{
     clients::{ClientService, activity::Way},
     filter::{FilterParser, Selection},
     offsets::commits::OffsetCommits,
 };
-use raftmq_node::{Node, error::Error, leadership::purged};
+use raftmq_node::{
+    Node,
+    error::{Cause, Error},
+    leadership::purged,
+};
 use raftmq_produce::sending::ProduceService;
-use raftmq_remoting::{message::MessageView, name, properties::PROPERTY_ORIGIN_GROUP};
+use raftmq_remoting::{
+    message::{MessageRecord, MessageView, views},
+    name,
+    properties::PROPERTY_ORIGIN_GROUP,
+};
 use raftmq_replica::lag::lanes::{Backlog, Unread};
 use raftmq_state::{Command, Pop, PopPart, PopTake, Reply, lane::Lane};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 pub use self::{hand_over::HandOverLane, status::ListLanes};
 use crate::pull::{
@@ -46,15 +57,28 @@ pub struct LaneService {
     pub clients: Arc<ClientService>,
     pub commits: Arc<OffsetCommits>,
     pub produce: Arc<ProduceService>,
+    /// By removed lane, when a request has last handed over its messages, or else when its removal was noticed.
+    pub asked: Mutex<BTreeMap<String, Instant>>,
+}
+
+/// Decodes the messages that were read.
+fn records_in(found: &Found) -> Result<Vec<MessageRecord>, Error> {
+    let decoded =
+        views(&found.body).map(|view| MessageRecord::decode(&found.body.slice_ref(view?.record())));
+    let all = decoded.collect::<Result<_, _>>();
+    all.map_err(|error| Error::new(Cause::InvalidMessage, error.to_string()))
 }
 
 impl LaneService {
     /// Returns the background tasks.
     pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
-        vec![Box::pin(Arc::clone(self).run())]
+        let this = Arc::clone(self);
+        vec![Box::pin(async move {
+            tokio::join!(biased; this.tend_lanes(), this.deliver_skipped());
+        })]
     }
 
-    async fn run(self: Arc<Self>) {
+    async fn tend_lanes(&self) {
         loop {
             self.node.until_serving().await;
             let (lanes, mut has_more) = (
@@ -69,7 +93,7 @@ impl LaneService {
                     }
                 }
             }
-            if !has_more {
+            if !(self.finish_removals().await || has_more) {
                 sleep(self.node.until_tick(PASS_INTERVAL)).await;
             }
         }

@@ -114,6 +114,10 @@ impl LaneService {
     ) -> Result<(), Error> {
         let (backlog, mut filters) = (self.backlog(lane).await?, BaseFilters::new(self, lane));
         status.pending = backlog.popped + backlog.delayed;
+        if status.pending > 0 {
+            status.obstacle = filters.check_retries().err().map(|error| error.text);
+        }
+        (status.messages, status.unwanted) = (backlog.skipped, backlog.skipped);
         for unread in backlog.unread {
             let (mut next, mut count) = (unread.offsets.start, 0);
             while next < unread.offsets.end && Instant::now() < deadline {

@@ -4,10 +4,39 @@
 //! (`redelivery.rs`). An ordered message stays in its queue, and the state counts its deliveries. It is judged here, after
 //! the pop. Only gRPC asks for that: a remoting client counts for itself, and sends the message back.
 
-use raftmq_remoting::body::SubscriptionGroupConfig;
+use bytes::{Bytes, BytesMut};
+use raftmq_remoting::{
+    body::{SubscriptionGroupConfig, TopicConfig},
+    message::{patch_reconsume_times, views},
+};
 use raftmq_state::lite::GroupSettings;
 
 use super::PoppedQueue;
+
+/// Group attribute: with `true`, the group's gRPC consumers get the messages of FIFO topics in any order.
+pub const IGNORES_FIFO: &str = "fifo.ignore";
+/// The retries after which Java's push consumer by default acknowledges a popped message that fails again.
+const JAVA_RETRIES: i32 = 16;
+
+/// Whether a group that is not set to consume in order gets the messages of a topic in order all the same.
+pub fn is_ordered_by_topic(group: &SubscriptionGroupConfig, topic: &TopicConfig) -> bool {
+    let opts_out = (group.attributes.get(IGNORES_FIFO)).is_some_and(|value| value == "true");
+    topic.is_fifo() && !opts_out
+}
+
+/// Shows fewer than [`JAVA_RETRIES`] in records for a remoting pop. Its consumer then leaves a message that has failed for the
+/// last time to the broker, which makes it a dead letter.
+pub(super) fn below_last_attempt(records: Bytes) -> Bytes {
+    let (mut patched, mut at) = (None, 0);
+    for view in views(&records).flatten() {
+        if view.reconsume_times() >= JAVA_RETRIES {
+            let patched = patched.get_or_insert_with(|| BytesMut::from(&records[..]));
+            patch_reconsume_times(&mut patched[at..], JAVA_RETRIES - 1);
+        }
+        at += view.record().len();
+    }
+    patched.map_or(records, BytesMut::freeze)
+}
 
 /// How a consumer group repeats a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,12 +57,6 @@ pub enum Attempt {
 }
 
 impl Attempts {
-    /// Those of a group that does not exist yet.
-    pub const UNLIMITED: Self = Self {
-        max: i32::MAX,
-        is_ordered: false,
-    };
-
     pub fn of(group: &SubscriptionGroupConfig) -> Self {
         Self {
             max: group.retry_max_times.max(0).saturating_add(1),
@@ -74,7 +97,7 @@ mod tests {
             begin: 0,
             offsets: Vec::new(),
             earlier_deliveries: earlier_deliveries.to_vec(),
-            records: bytes::Bytes::new(),
+            records: Bytes::new(),
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use raftmq_groups::{
     clients::filters::Asker,
     filter::{Filter, Selection, TagCheck},
+    offsets::naming::{Choice, name_topic},
 };
 use raftmq_node::{
     Node,
@@ -14,7 +15,8 @@ use raftmq_node::{
     error::{Cause, Error},
 };
 use raftmq_produce::timers::half_kept_ms;
-use raftmq_remoting::body::{PERM_READ, SubscriptionGroupConfig, TopicConfig};
+use raftmq_remoting::body::{PERM_READ, TopicConfig};
+use raftmq_state::State;
 use tokio::time::Instant;
 
 use super::{PopMessages, PopParts, Queues, Start, lite::Reader};
@@ -34,6 +36,7 @@ pub(super) struct Pop<'a> {
     pub queues: Queues<'a>,
     pub caller: &'a Caller,
     pub messages_max: usize,
+    pub per_queue_max: usize,
     pub bytes_max: usize,
     pub invisible_ms: u32,
     pub wait: Duration,
@@ -60,11 +63,16 @@ impl Pop<'_> {
     /// Returns `None` if the consumer has announced another filter since the pop came.
     pub(super) fn selection(&self, parts: &PopParts, bearing: &Bearing) -> Option<Selection> {
         let own = self.filter.clone();
-        match bearing {
-            Bearing::Carried => Some(Selection::new(own, self.tag_check)),
-            Bearing::Subscriptions(all) => Some(parts.filters.selection(own, all, self.tag_check)),
-            Bearing::Outdated => None,
-        }
+        let selection = match bearing {
+            Bearing::Carried => Selection::new(own, self.tag_check),
+            Bearing::Subscriptions(all) => parts.filters.selection(own, all, self.tag_check),
+            Bearing::Outdated => return None,
+        };
+        let (sessions, reader) = (
+            parts.clients.sessions(),
+            (self.queues.group, self.queues.topic),
+        );
+        Some((parts.filters).owing(sessions, selection, reader, self.order.is_some()))
     }
 }
 
@@ -84,7 +92,12 @@ pub(super) async fn check_pop<'a>(
             format!("the broker[{broker_ip}] pop message's num is greater than {MESSAGES_MAX}");
         return Err(Error::new(Cause::InvalidArgument, text));
     }
-    check_topic(node, caller, queues)?;
+    if let Err(error) = check_topic(node, caller, queues) {
+        if error.cause == Cause::TopicNotFound {
+            Box::pin(name_topic(node, (queues.group, queues.topic), Choice::Own)).await;
+        }
+        return Err(error);
+    }
     check_group(node, queues.group).await?;
     let filter = match asked.filter {
         None => Filter::default(),
@@ -120,6 +133,7 @@ pub(super) async fn check_pop<'a>(
         queues,
         caller,
         messages_max,
+        per_queue_max: asked.per_queue_max,
         bytes_max,
         invisible_ms: invisible_ms_of(node, asked.invisible_ms),
         wait: asked.wait.min(poll_max),
@@ -138,8 +152,7 @@ pub(super) fn check_readable(node: &Node, pop: &Pop<'_>) -> Result<(), Error> {
     let state = node.machine.state();
     let topic = state.topic(pop.queues.topic);
     topic.map_or(Ok(()), |topic| check_permission(&topic.config))?;
-    let group = state.group(pop.queues.group);
-    group.map_or(Ok(()), |group| check_enabled(group))
+    check_enabled(&state, pop.queues.group)
 }
 
 fn check_permission(config: &TopicConfig) -> Result<(), Error> {
@@ -188,15 +201,15 @@ pub(super) fn check_topic(node: &Node, caller: &Caller, queues: Queues<'_>) -> R
 
 /// Checks that the group may consume, creating it if it is missing and auto-creation is allowed.
 pub(super) async fn check_group(node: &Node, group: &str) -> Result<(), Error> {
-    let config = Box::pin(find_or_create_group(node, group)).await?;
-    check_enabled(&config)
+    Box::pin(find_or_create_group(node, group)).await?;
+    check_enabled(&node.machine.state(), group)
 }
 
-/// Refuses the pulls and pops of a paused group.
-pub(crate) fn check_enabled(config: &SubscriptionGroupConfig) -> Result<(), Error> {
-    if config.consume_enable {
+/// Refuses the pulls and pops of a paused group, and of its lanes.
+pub(crate) fn check_enabled(state: &State, group: &str) -> Result<(), Error> {
+    if !state.is_paused(group) {
         return Ok(());
     }
-    let text = format!("subscription group no permission, {}", config.group_name);
+    let text = format!("subscription group no permission, {group}");
     Err(Error::new(Cause::Forbidden, text))
 }

@@ -343,7 +343,12 @@ impl PopService {
             table.remove(key);
             return Vec::new();
         }
-        if !self.parts.clients.has_consumer(&lease.group, &lease.client) {
+        // A hung canary must not keep its messages from the base.
+        let is_rolled_back = {
+            let state = node.machine.state();
+            state.lanes.is_closed(&lease.group) && state.is_paused(&lease.group)
+        };
+        if is_rolled_back || !self.parts.clients.has_consumer(&lease.group, &lease.client) {
             return Vec::new();
         }
         open.retain(|((_, _, popped_ms), due_ms)| {

@@ -93,12 +93,13 @@ impl PopService {
     }
 }
 
-/// Returns the mode that was set, or else the configured one. Retry topics are always pulled.
+/// Returns the mode that was set, for a lane also that of its base, or else the configured one. Retry topics are always pulled.
 pub(super) fn mode_of(node: &Node, topic: &str, group: &str) -> RequestMode {
     let stored = {
         let state = node.machine.state();
-        let text = state.key_values.get(MODES, &mode_key(topic, group));
-        text.and_then(decoded)
+        let of_group = |group| state.key_values.get(MODES, &mode_key(topic, group));
+        let of_base = || of_group(&state.lanes.get(group)?.base);
+        of_group(group).or_else(of_base).and_then(decoded)
     };
     let pops = node.config().pops;
     match stored {

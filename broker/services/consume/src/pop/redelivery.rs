@@ -322,10 +322,12 @@ fn read(node: &Node, due: &DuePop) -> Result<Option<MessageRecord>, StoreError> 
     };
     let record = MessageRecord::decode(&bytes)
         .map_err(|error| StoreError::decode("a popped message", error.to_string()))?;
-    Ok(Some(MessageRecord {
+    let mut record = MessageRecord {
         physical_offset: unit.physical_offset,
         ..record
-    }))
+    };
+    record.adopt_dead_letter();
+    Ok(Some(record))
 }
 
 /// Topics that receive the messages of one queue. They are created when first needed.

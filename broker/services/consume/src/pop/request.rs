@@ -18,6 +18,8 @@ pub struct Queues<'a> {
 pub enum Start {
     Oldest,
     Newest,
+    /// The consumer has no such setting: at the oldest message if its group is the first of the topic, else at the newest.
+    Unchosen,
 }
 
 /// A filter as a consumer writes it.
@@ -33,6 +35,8 @@ pub struct Expression<'a> {
 pub struct PopMessages<'a> {
     pub queues: Queues<'a>,
     pub messages_max: usize,
+    /// Most messages from any one queue.
+    pub per_queue_max: usize,
     pub invisible_ms: u64,
     /// How long to wait if there are no messages.
     pub wait: Duration,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftmq_groups::offsets::naming::{Choice, name_topic};
 use raftmq_host::process::random_number;
 use raftmq_node::{Node, autocreate::has_priorities, error::Error, lookup};
 use raftmq_remoting::{
@@ -161,6 +162,9 @@ pub(super) async fn begin_of(
     let (min, max) = lookup::bounds_of(node, source.queue).await?;
     if source.kind != PopSource::Topic || pop.start == Start::Oldest {
         return Ok((None, min));
+    }
+    if pop.start == Start::Unchosen {
+        Box::pin(name_topic(node, (group, &source.topic), Choice::Lacking)).await;
     }
     let owed = Box::pin(service.starts.begin_of(group, &source.topic, source.queue)).await?;
     // As in RocketMQ, a new group starts at the newest message.

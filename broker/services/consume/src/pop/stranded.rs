@@ -189,7 +189,8 @@ impl PopService {
         let (_, newest) = members.newest.ok_or_else(unknown)?;
         let own = self.parts.filters.of_subscription(&newest)?;
         let all = Subscriptions::new(newest, None, members.clustering.iter());
-        Ok(self.parts.filters.selection(own, &all, TagCheck::ByBroker))
+        let selection = self.parts.filters.selection(own, &all, TagCheck::ByBroker);
+        Ok((self.parts.filters).owing(sessions, selection, (group, &source.topic), false))
     }
 
     /// Returns the next messages that are the group's; `None` if there is nothing to pass.
@@ -212,8 +213,11 @@ impl PopService {
             return Ok(None);
         }
         let skipped = found.select(&selection.after_read(node, group, topic), MESSAGES_MAX);
+        if selection.is_stopping() && found.next == begin {
+            return Ok(None);
+        }
         if !skipped.is_empty() {
-            let skipping = Skipping::by(&selection, source.queue, skipped);
+            let skipping = Skipping::by(&selection, (queue_id, source.queue), skipped);
             self.parts
                 .clients
                 .sessions()

@@ -6,7 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use raftmq_groups::{filter::Selection, skips::Skipping};
+use raftmq_groups::{
+    filter::{Selection, TagCheck, Verdict},
+    skips::Skipping,
+};
 use raftmq_host::budget::NoRoom;
 use raftmq_node::{
     Node,
@@ -29,6 +32,7 @@ use tokio::{
 use super::{
     PopParts, PopService, Popped, PoppedQueue,
     ahead::begin_again,
+    attempts::below_last_attempt,
     checks::{Pop, check_readable},
     other_tags::begins_with_other_tags,
     repeat,
@@ -114,9 +118,9 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn add_skips(&mut self, queue: u32, offsets: Vec<u64>) {
-        if !offsets.is_empty() {
-            let skipping = Skipping::by(&self.selection, queue, offsets);
+    fn add_skips(&mut self, source: &Source, passed: Vec<(u64, Verdict)>) {
+        if !passed.is_empty() {
+            let skipping = Skipping::by(&self.selection, (source.queue_id, source.queue), passed);
             self.skips.push(skipping);
         }
     }
@@ -241,7 +245,7 @@ async fn choose<'a>(
     let (expected, begin) = begin_of(service, pop, &source).await?;
     let selection = batch.selection_for(&source);
     let current = || selection.after_read(node, pop.queues.group, &source.topic);
-    let wanted = pop.messages_max - batch.messages;
+    let wanted = (pop.messages_max - batch.messages).min(pop.per_queue_max);
     let bytes_max = pop.bytes_max.saturating_sub(batch.bytes);
     let range_of = |filter, messages_max| Range {
         queue: source.queue,
@@ -285,7 +289,7 @@ async fn choose<'a>(
     if !is_worth_it {
         return Ok(());
     }
-    batch.add_skips(source.queue, skipped);
+    batch.add_skips(&source, skipped);
     batch.is_moving |= has_more;
     batch.messages += offsets.len();
     batch.bytes += found.body.len();
@@ -481,6 +485,11 @@ pub(super) fn deliver(
         };
         if queue.source != PopSource::Topic {
             queue.records = popped.restored(&node.config().broker_name, &queue, topic);
+        }
+        if pop.tag_check == TagCheck::ByClient
+            && (queue.source != PopSource::Topic || name::is_dlq_topic(topic))
+        {
+            queue.records = below_last_attempt(queue.records);
         }
         popped.queues.push(queue);
     }

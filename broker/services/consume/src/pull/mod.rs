@@ -18,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_groups::{
     clients::{activity::Span, session::Sessions},
-    filter::FilterParser,
+    filter::{FilterParser, Verdict},
     offsets::commits::{Commit, OffsetCommits},
     skips::Skipping,
 };
@@ -67,6 +67,8 @@ const SENT_BACK_AFTER: Duration = Duration::from_secs(1);
 const COMMIT_AWAITED_AFTER: Duration = Duration::from_millis(100);
 /// Delay before answering a consumer that this replica cannot serve while there is no leader.
 const NO_LEADER_PAUSE: Duration = Duration::from_millis(200);
+/// Longest wait of a pull that stands before a message for another member. It then asks again, with the filters of that time.
+const STOPPED_PAUSE: Duration = Duration::from_secs(1);
 /// Messages judged for one pull if none is delivered. The consumer is then told where to continue.
 const FILTERED_MESSAGES_MAX: usize = 4_096;
 
@@ -269,6 +271,14 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             Box::pin(filter.await_certainty(self.parts, &self.pull)).await?;
             return Ok(self.stay(target, began));
         }
+        if is_stuck && filter.selection.is_stopping() {
+            self.context.release();
+            sleep(self.suspend.min(STOPPED_PAUSE)).await;
+            // A consumer that does not wait would otherwise ask again at once.
+            let mut found = Found::again(&self.parts.node, target.queue, began.unsigned_abs());
+            found.status = Status::OffsetOverflowOne;
+            return Ok(Step::Found(found));
+        }
         Ok(match skipped.is_empty() {
             true => step,
             false => Box::pin(self.skip(target, began, step, skipped)).await,
@@ -288,8 +298,11 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             && !node.has_lost_master()
     }
 
-    /// Reads until there is something to return. Also returns the offsets of the messages that the consumer skips.
-    async fn select(&mut self, target: &Target<'_>) -> Result<(Step<F::Answer>, Vec<u64>), Error> {
+    /// Reads until there is something to return. Also returns the messages that the consumer skips.
+    async fn select(
+        &mut self,
+        target: &Target<'_>,
+    ) -> Result<(Step<F::Answer>, Vec<(u64, Verdict)>), Error> {
         let deadline = Instant::now() + self.suspend;
         let (Pull { group, topic, .. }, mut looked) = (self.pull, 0);
         loop {
@@ -303,7 +316,8 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             }
             looked += found.messages;
             let skipped = found.select(&selection, self.pull.messages_max);
-            let is_decided = found.messages > 0 || !skipped.is_empty() || selection.is_doubtful();
+            let may_have_stopped = selection.is_doubtful() || selection.is_stopping();
+            let is_decided = found.messages > 0 || !skipped.is_empty() || may_have_stopped;
             let is_enough = is_decided || looked >= FILTERED_MESSAGES_MAX;
             let is_at_end = found.next >= found.max && self.suspend.is_zero();
             if is_enough || is_at_end || self.context.is_abandoned() {
@@ -323,10 +337,14 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         target: &Target<'_>,
         began: i64,
         step: Step<F::Answer>,
-        offsets: Vec<u64>,
+        passed: Vec<(u64, Verdict)>,
     ) -> Step<F::Answer> {
         let (node, Pull { group, topic, .. }) = (&self.parts.node, self.pull);
-        let skipping = Skipping::by(&target.filter.selection, target.queue, offsets);
+        let skipping = Skipping::by(
+            &target.filter.selection,
+            (self.queue_id(), target.queue),
+            passed,
+        );
         let outcome = match node.is_serving() || node.has_lost_master() {
             true => self
                 .parts

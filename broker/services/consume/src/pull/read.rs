@@ -424,9 +424,9 @@ impl Found {
         Ok(())
     }
 
-    /// Keeps up to `most` records for the consumer, and returns the offsets of those that it skips. The next read starts
-    /// at the first record not examined. A doubtful selection stops at the first record that it does not deliver.
-    pub fn select(&mut self, selection: &Selection, most: usize) -> Vec<u64> {
+    /// Keeps up to `most` records for the consumer, and returns those that it passes although they are owed. The next
+    /// read starts at the first record not examined. A doubtful selection stops at the first record that it does not deliver.
+    pub fn select(&mut self, selection: &Selection, most: usize) -> Vec<(u64, Verdict)> {
         let mut skipped = Vec::new();
         if self.messages == 0 || !selection.needs_messages() {
             return skipped;
@@ -437,10 +437,10 @@ impl Found {
             Verdict::Delivered => Decision::Keep,
             Verdict::Foreign => Decision::Leave,
             _ if selection.is_doubtful() => Decision::Stop,
+            Verdict::Unwanted => Decision::of(selection.is_extra(view.properties())),
+            _ if selection.is_stopping() => Decision::Stop,
             verdict => {
-                if verdict == Verdict::Skipped {
-                    skipped.push(view.queue_offset());
-                }
+                skipped.push((view.queue_offset(), verdict));
                 Decision::of(selection.is_extra(view.properties()))
             }
         };

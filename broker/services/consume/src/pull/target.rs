@@ -68,8 +68,7 @@ fn check_broker(node: &Node) -> Result<(), Error> {
 pub(super) fn check_readable(node: &Node, pull: &Pull<'_>) -> Result<(), Error> {
     check_broker(node)?;
     let state = node.machine.state();
-    let group = state.group(pull.group);
-    group.map_or(Ok(()), |group| check_enabled(group))?;
+    check_enabled(&state, pull.group)?;
     TopicOfPull::of(&state, pull).map_or(Ok(()), |topic| topic.check_permission(pull))
 }
 
@@ -91,6 +90,7 @@ impl<'a> Target<'a> {
         }
         let (known, topic) = {
             let state = node.machine.state();
+            check_enabled(&state, pull.group)?;
             let known = state.group(pull.group).cloned();
             (known, TopicOfPull::of(&state, pull))
         };
@@ -98,7 +98,6 @@ impl<'a> Target<'a> {
             Some(group) => group,
             None => find_or_create_group(node, pull.group).await?,
         };
-        check_enabled(&group)?;
         let topic = topic.ok_or_else(|| Error::topic_not_found(pull.topic))?;
         topic.check_permission(pull)?;
         let is_readable = u32::try_from(pull.queue_id).is_ok_and(|id| id < topic.queues);
@@ -112,7 +111,12 @@ impl<'a> Target<'a> {
             );
             return Err(Error::new(Cause::InvalidArgument, text));
         };
-        let filter = PullFilter::of(parts, pull, context).await?;
+        let mut filter = PullFilter::of(parts, pull, context).await?;
+        let (selection, reader) = (
+            std::mem::take(&mut filter.selection),
+            (pull.group, pull.topic),
+        );
+        filter.selection = (parts.filters).owing(&parts.sessions, selection, reader, pull.is_lite);
         if !group.consume_broadcast_enable
             && matches!(pull.filter, FilterSource::Subscription { .. })
             && parts.sessions.is_broadcasting(pull.group)

@@ -60,9 +60,12 @@ impl ConsumerGroup {
         };
         let pulled = |member| pulled_topics(member, &is_popped);
         let shares = |member: &Member| {
+            // A push consumer that has unsubscribed from its only topic still names its retries.
+            let mut topics = member.seats.iter().map(Seat::topic);
+            let is_emptied = !member.seats.is_empty() && topics.all(name::is_retry_topic);
             !member.is_grpc
                 && member.consume_type != "CONSUME_POP"
-                && !pulled_topics(member, &is_popped).is_empty()
+                && (is_emptied || !pulled_topics(member, &is_popped).is_empty())
         };
         let mut by_filters = Vec::new();
         for topic in self.filters.differing_topics() {

@@ -23,6 +23,7 @@ use super::{
     session::{self, Client},
     subscriptions,
 };
+use crate::offsets::naming::{self, Choice};
 
 /// How long a replica waits for the leader to create the groups of a heartbeat.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -143,10 +144,11 @@ impl ClientService {
         Ok(())
     }
 
-    /// Returns the commands that bring the log up to date with a heartbeat: its filters, and which groups broadcast.
+    /// Returns the commands that bring the log up to date with a heartbeat: its filters, its starts, and which groups broadcast.
     fn changes(&self, data: &HeartbeatData) -> Vec<Command> {
         let mut changes = subscriptions::changes(&self.node, &self.sessions, data);
         for consumer in &data.consumer_data_set {
+            changes.extend(naming::of_heartbeat(&self.node, consumer, Choice::Own));
             let group = &consumer.group_name;
             let is_on = consumer.message_model == "BROADCASTING"
                 && !self.sessions.has_clustering_member(group);
@@ -229,7 +231,7 @@ impl ClientService {
         }
     }
 
-    async fn store(&self, changes: Vec<Command>) {
+    pub(super) async fn store(&self, changes: Vec<Command>) {
         let stored = self.node.propose_all(changes);
         if let Ok(Err(error)) = timeout(STORE_TIMEOUT, stored).await {
             tracing::debug!(%error, "failed to store a subscription; the next heartbeat tries again");

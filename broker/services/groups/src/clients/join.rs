@@ -20,6 +20,7 @@ use super::{
     ClientService, Heartbeat,
     session::{self, Client},
 };
+use crate::offsets::naming::{self, Choice};
 
 impl ClientService {
     /// Returns the configuration of the client's consumer group, if it has one. Creates the group if that is allowed.
@@ -34,6 +35,8 @@ impl ClientService {
         };
         let group = consumer.group_name.as_str();
         let config = autocreate::find_or_create_group(&self.node, group).await?;
+        self.store(naming::of_heartbeat(&self.node, consumer, Choice::Lacking))
+            .await;
         let is_hidden = self
             .node
             .machine

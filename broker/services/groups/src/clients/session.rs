@@ -479,6 +479,20 @@ impl Sessions {
         self.with_group(group, says_so).unwrap_or(false)
     }
 
+    /// Whether the members of a consumer group are push consumers that say that they begin at a time.
+    pub(crate) fn begins_at_time(&self, group: &str) -> bool {
+        let says_so = |group: &ConsumerGroup| group.consume_from_where == "CONSUME_FROM_TIMESTAMP";
+        self.with_group(group, says_so).unwrap_or(false)
+    }
+
+    /// Whether the members of a consumer group are remoting pull consumers. Those read no retries by themselves.
+    pub fn is_pulled_by_hand(&self, group: &str) -> bool {
+        let says_so = |group: &ConsumerGroup| {
+            group.remoting_clients > 0 && group.consume_type == "CONSUME_ACTIVELY"
+        };
+        self.with_group(group, says_so).unwrap_or(false)
+    }
+
     /// Whether the members of a consumer group say that they pop.
     pub fn pops(&self, group: &str) -> bool {
         self.with_group(group, |group| group.consume_type == "CONSUME_POP")

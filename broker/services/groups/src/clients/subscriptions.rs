@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use raftmq_node::{Node, error::Error};
 use raftmq_remoting::{
-    body::{ConsumerData, HeartbeatData, SubscriptionData},
+    body::{ConsumerData, HeartbeatData, SubscriptionData, TopicFilter},
     name,
     tags::{TagExpression, tags_code},
 };
@@ -45,6 +45,49 @@ pub fn stored(state: &State, group: &str, topic: &str) -> Option<SubscriptionDat
         code_set,
         ..SubscriptionData::default()
     })
+}
+
+/// Returns the stored filters of a group.
+pub(crate) fn all_stored(state: &State, group: &str) -> Vec<TopicFilter> {
+    let prefix = format!("{group}@");
+    let keys = state.key_values.keys_with_prefix(NAMESPACE, &prefix);
+    let all = keys.filter_map(|key| stored(state, group, &key[prefix.len()..]));
+    let shown = |one: SubscriptionData| {
+        let filter = Subscription::new(&one);
+        TopicFilter::new(&one.topic, filter.key().0, filter.label())
+    };
+    all.map(shown).collect()
+}
+
+/// Returns a topic and a filter with which a connected member of a lane may get messages that its base would pass.
+pub fn beyond_base(
+    node: &Node,
+    sessions: &Sessions,
+    (base, lane): (&str, &str),
+) -> Option<(String, String)> {
+    sessions
+        .clustering_topics(lane)
+        .into_iter()
+        .find_map(|topic| {
+            let filters = |group| {
+                sessions
+                    .subscribers(group, &topic, Asker::Unknown)
+                    .clustering
+            };
+            let (of_lane, mut of_base) = (filters(lane), filters(base).to_vec());
+            let state = node.machine.state();
+            state.lanes.span(lane, &topic)?;
+            if of_base.is_empty() {
+                of_base.extend(stored(&state, base, &topic).as_ref().map(Subscription::new));
+            }
+            // A base that has consumed the topic with an unknown filter is stopped, or behind a proxy.
+            if of_base.is_empty() && state.has_started(base, &topic) {
+                return None;
+            }
+            let wider =
+                (of_lane.iter()).find(|own| !of_base.iter().any(|other| other.covers(own)))?;
+            Some((topic.clone(), wider.label()))
+        })
 }
 
 /// Returns the topics with stored subscriptions that all belong to groups that broadcast.
@@ -202,7 +245,7 @@ pub async fn forget_group(
     for (_, topic) in skips.readers(node, Some(group)) {
         let turn = skips.turn(node).await;
         if node.machine.state().group(group).is_none() {
-            turn.replace((group, &topic), Vec::new()).await?;
+            turn.forget((group, &topic), |_| true).await?;
         }
     }
     Ok(())

@@ -20,6 +20,7 @@ use raftmq_remoting::{
 };
 use raftmq_replica::long_poll::TagFilter;
 
+pub(crate) use self::selection::Base;
 pub use self::{
     scan::first_selected,
     selection::{Selection, TagCheck, Verdict},
@@ -117,6 +118,10 @@ impl FilterParser {
     pub fn new(node: Arc<Node>) -> Self {
         let selectors = Selectors::default();
         Self { node, selectors }
+    }
+
+    pub(crate) fn node(&self) -> &Node {
+        &self.node
     }
 
     /// Parses a filter expression of type `kind`.

@@ -3,7 +3,8 @@
 //! The members of a clustering group share their offsets. While their filters differ, as during a rolling release, one
 //! member moves the offset past messages that another subscribes to. Sending it those messages does not help: remoting
 //! clients compare the tags again, and drop the others. Leaving the queue to the other member would stop it for as long
-//! as the release takes. So such a message is *skipped*, and the caller records that (`node/skips.rs`).
+//! as the release takes. So such a message is *skipped*, and the caller records that (`skips/mod.rs`), unless the member has
+//! to stop before it (`skips/owing.rs`).
 //!
 //! A base and its lanes divide the messages among them. Who owns a message is asked first, and a message of another group is
 //! no skip.
@@ -28,6 +29,8 @@ pub enum Verdict {
     Unwanted,
     /// The consumer passes it, although such a member subscribes to it.
     Skipped,
+    /// The consumer of a lane passes it, and the base subscribes to it.
+    LeftToBase,
     /// It belongs to a lane of the consumer's group, or to the base of its lane.
     Foreign,
 }
@@ -50,6 +53,13 @@ pub(super) struct Disagreement {
     pub others: Vec<Filter>,
 }
 
+/// The base of the consumer's lane.
+#[derive(Debug)]
+pub(crate) struct Base {
+    pub group: String,
+    pub filters: Vec<Filter>,
+}
+
 /// The filters by which the messages of one request are judged. The default delivers everything.
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
@@ -57,7 +67,9 @@ pub struct Selection {
     tag_check: TagCheck,
     hashes: TagFilter,
     disagreement: Option<Arc<Disagreement>>,
+    base: Option<Arc<Base>>,
     is_doubtful: bool,
+    is_stopping: bool,
     share: Option<Share>,
 }
 
@@ -73,6 +85,18 @@ impl Selection {
 
     pub(super) fn with(mut self, disagreement: Disagreement) -> Self {
         self.disagreement = Some(Arc::new(disagreement));
+        self.with_all_hashes()
+    }
+
+    pub(crate) fn with_base(mut self, base: Base) -> Self {
+        self.base = Some(Arc::new(base));
+        match self.is_doubtful {
+            true => self,
+            false => self.with_all_hashes(),
+        }
+    }
+
+    fn with_all_hashes(mut self) -> Self {
         let each: Option<Vec<&[i64]>> = self.filters().map(|one| one.tags.as_deref()).collect();
         self.hashes = each.map(|each| {
             let mut codes = each.concat();
@@ -95,6 +119,25 @@ impl Selection {
         self.is_doubtful
     }
 
+    pub(crate) fn stopping(mut self) -> Self {
+        self.is_stopping = true;
+        self
+    }
+
+    /// Whether the consumer stops before a message that it would otherwise pass although it is owed.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    pub(crate) fn is_all(&self) -> bool {
+        self.own.is_all()
+    }
+
+    /// Returns the group that gets the messages which are [`Verdict::LeftToBase`], if there can be any.
+    pub(crate) fn base(&self) -> Option<&str> {
+        Some(&self.base.as_ref()?.group)
+    }
+
     /// Returns the selection for what a group has just read of a topic. A lane may have opened or closed during the read.
     pub fn after_read(&self, node: &Node, group: &str, topic: &str) -> Cow<'_, Self> {
         match node.machine.state().share(group, topic) {
@@ -114,6 +157,10 @@ impl Selection {
         let is_dropped = || self.tag_check == TagCheck::ByClient && !self.own.has_tag(properties);
         if self.own.selects(properties) || self.is_extra(properties) && !is_dropped() {
             return Verdict::Delivered;
+        }
+        let mut of_base = self.base.iter().flat_map(|base| &base.filters);
+        if of_base.any(|filter| filter.selects(properties)) {
+            return Verdict::LeftToBase;
         }
         let mut others = self.disagreement.iter().flat_map(|all| &all.others);
         match others.any(|other| other.selects(properties)) {
@@ -138,6 +185,7 @@ impl Selection {
         self.own.selector.is_some()
             || self.own.names.is_some() && self.tag_check == TagCheck::ByBroker
             || self.disagreement.is_some()
+            || self.base.is_some()
             || self.is_doubtful
             || self.share.is_some()
     }
@@ -177,7 +225,9 @@ impl Selection {
 
     fn filters(&self) -> impl Iterator<Item = &Filter> {
         let all = self.disagreement.iter();
-        std::iter::once(&self.own).chain(all.flat_map(|all| all.extra.iter().chain(&all.others)))
+        std::iter::once(&self.own)
+            .chain(all.flat_map(|all| all.extra.iter().chain(&all.others)))
+            .chain(self.base.iter().flat_map(|base| &base.filters))
     }
 }
 

@@ -16,6 +16,7 @@ use super::{
     OffsetService,
     commits::{Commit, Committed},
     stale,
+    starts::naming::{Choice, name_topic},
 };
 
 /// Reads a group's offset in a queue.
@@ -125,6 +126,14 @@ impl OffsetService {
             .machine
             .state()
             .consumer_offset(group, topic, queue_id);
+        let may_consume = || {
+            request
+                .caller()
+                .may(Permission::group(Action::Subscribe, group))
+        };
+        if committed.is_none() && request.zero_if_young && may_consume() {
+            Box::pin(name_topic(&self.node, (group, topic), Choice::Own)).await;
+        }
         let Some(queue) = lookup::queue_number(&self.node, topic, request.queue_id) else {
             return Ok(committed);
         };
@@ -153,10 +162,28 @@ impl OffsetService {
         if owed == oldest || self.sessions.begins_at_end(group) {
             return Ok(Some(owed));
         }
+        if self.chooses_freely((group, topic, queue_id), owed) {
+            return Ok(None);
+        }
         // The consumer may want more than it is owed, so it chooses. The move keeps it from choosing less.
         let targets = [(queue_id, owed)];
         let stored = Box::pin(self.mover.put((group, topic), MoveKind::Start, &targets)).await;
         Ok(stored.is_err().then_some(oldest))
+    }
+
+    /// Whether a group that has only named a topic needs no move in a queue: its members ask for a time, or a tool asks
+    /// while nothing is owed. A move would drop the commits of that tool.
+    fn chooses_freely(&self, (group, topic, queue_id): (&str, &str, u32), owed: u64) -> bool {
+        let (asks_for_time, is_tool) = (
+            self.sessions.begins_at_time(group),
+            !self.sessions.has_consumers(group),
+        );
+        let state = self.node.machine.state();
+        let queue = state.topic(topic).and_then(|one| one.queue(queue_id));
+        let is_at_end = queue.is_none_or(|queue| queue.next_offset <= owed);
+        let is_only_named =
+            state.named.get(group, topic).is_some() && !state.has_started(group, topic);
+        is_only_named && (asks_for_time || is_tool && is_at_end)
     }
 
     /// Returns where the backlog of a consumer group begins ("owed" means unconsumed), in a queue in which the group

@@ -39,7 +39,7 @@ pub use self::{
     queues::{Boundary, GetEarliestTime, GetMaxOffset, GetMinOffset, SearchOffset},
     reset::{ResetOffsets, broadcasts},
     skipped::{DescribeFilters, ReplaySkipped, is_replayable, is_reported},
-    starts::{ForgetName, ListNames},
+    starts::{ForgetName, ListNames, naming},
     table::{ListOffsets, OffsetRow, OffsetTable},
 };
 use self::{commits::OffsetCommits, mover::Mover, starts::Starts};

@@ -1,5 +1,5 @@
 //! Shows and replays the messages that a consumer group has skipped while its members had different filters
-//! (`node/skips.rs`).
+//! (`skips/mod.rs`).
 //!
 //! A replay is a reset (`reset.rs`) of the queues with skipped messages, which never moves an offset forward. A reset by
 //! time would: a queue in which the group lags has older messages that it has not read yet. The records are cleared
@@ -70,7 +70,9 @@ pub fn is_replayable(
         .clustering;
     match connected.is_empty() {
         true => !sessions.has_left(group, topic),
-        false => connected.iter().any(|member| skip.concerns(member)),
+        false => connected
+            .iter()
+            .any(|member| member.may_want(&skip.skipper())),
     }
 }
 
@@ -85,8 +87,9 @@ pub fn is_reported(
     let members = sessions.subscribers(group, topic, Asker::Unknown);
     let stored = subscriptions::stored(&node.machine.state(), group, topic);
     let stored = stored.filter(|_| members.clustering.is_empty());
-    is_replayable(node, sessions, (group, topic), skip)
-        && stored.is_none_or(|stored| skip.concerns(&Subscription::new(&stored)))
+    !skip.is_unwanted
+        && is_replayable(node, sessions, (group, topic), skip)
+        && stored.is_none_or(|stored| Subscription::new(&stored).may_want(&skip.skipper()))
 }
 
 /// Returns the first skipped offset by queue id. A topic that was created again has none of the queues.
@@ -121,6 +124,15 @@ impl OffsetService {
                 });
             }
         }
+        let state = node.machine.state();
+        told.stored = subscriptions::all_stored(&state, group);
+        told.lanes = Vec::from_iter(
+            state
+                .lanes
+                .of_base(group)
+                .iter()
+                .map(|one| one.group.clone()),
+        );
         told
     }
 
@@ -135,13 +147,8 @@ impl OffsetService {
         // A message that is skipped again after the move is recorded after the records are cleared.
         let turn = self.sessions.skips.turn(node).await;
         self.check_agreement(group, topic)?;
-        let is_due = |skip: &Skip| is_replayable(node, &self.sessions, (group, topic), skip);
-        let (due, kept): (Vec<_>, Vec<_>) = self
-            .sessions
-            .skips
-            .of(node, group, topic)
-            .into_iter()
-            .partition(is_due);
+        let mut due = self.sessions.skips.of(node, group, topic);
+        due.retain(|skip| is_replayable(node, &self.sessions, (group, topic), skip));
         let mut replay = self.plan_replay(group, topic, &due).await?;
         let members = self.sessions.subscribers(group, topic, Asker::Unknown);
         replay.stopped = members.clustering.is_empty();
@@ -172,7 +179,8 @@ impl OffsetService {
             node.propose(subscriptions::forget(group, topic)).await?;
         }
         self.move_offsets(&reset, &targets).await?;
-        turn.replace((group, topic), kept).await?;
+        let is_replayed = |skip: &Skip| due.iter().any(|one| one.skipper() == skip.skipper());
+        turn.forget((group, topic), is_replayed).await?;
         tracing::info!(
             group,
             topic,

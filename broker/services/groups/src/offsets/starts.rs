@@ -4,8 +4,8 @@
 //! an existing group would skip the first messages of a queue or a broker name that was added later. Always beginning
 //! at the oldest message is wrong too, because a new consumer group would get the whole history of the topic.
 //!
-//! The rule: a consumer group's *start* in a topic is the moment at which it first consumed the topic under any broker
-//! name. Every message stored since the start is part of the group's backlog (in identifiers, the group is "owed" the
+//! The rule: a consumer group's *start* in a topic is the moment at which it first named (`starts/naming.rs`) or
+//! consumed the topic under any broker name. Every message stored since the start is part of the group's backlog (in identifiers, the group is "owed" the
 //! message). The backlog of a queue begins at the earliest of:
 //!
 //! - the log address of the local start, which the state machine records;
@@ -33,6 +33,7 @@ mod adoption;
 mod beginning;
 mod late;
 mod listing;
+pub mod naming;
 mod plan;
 mod roster;
 mod users;
@@ -173,7 +174,10 @@ impl Starts {
         let (own, adopted_ms) = {
             let state = node.machine.state();
             let adopted = state.claims.adopted(group, topic);
-            (state.start_of(group, topic), adopted.map(|one| one.time_ms))
+            let own = state
+                .start_of(group, topic)
+                .or(state.named.get(group, topic));
+            (own, adopted.map(|one| one.time_ms))
         };
         let remote_ms = match adopted_ms {
             None if has_shared_start(group, topic) => self.ask_all(group, topic).await.start_ms,

@@ -121,7 +121,7 @@ fn group_offsets(machine: &Machine, group: &str, topic: &str) -> BTreeMap<u32, (
     let mut cursors =
         BTreeMap::from_iter(unbegun.into_iter().map(|queue| (queue, (0, Vec::new()))));
     for (queue_id, queue) in (0..).zip(queues) {
-        let next = queue.committed.unwrap_or(0);
+        let next = (queue.committed.unwrap_or(0)).min(queue.first_skipped.unwrap_or(u64::MAX));
         let popped = state.pops.offsets_in(group, topic, queue_id).collect();
         cursors.insert(queue.number, (next, popped));
     }

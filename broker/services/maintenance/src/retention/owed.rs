@@ -59,13 +59,29 @@ impl<'a> Readers<'a> {
 
     /// Returns what goes with the messages below these offsets, which are listed by the number of their queue.
     pub(super) fn below(&self, floors: &BTreeMap<u32, u64>) -> Losses {
-        let in_queue = |queue: &QueueLag| {
-            let end = floors
+        let in_queue = |group: &str, queue_id: u32, queue: &QueueLag| {
+            let floor = floors
                 .get(&queue.number)
                 .map_or(0, |floor| queue.end.min(*floor));
-            QueueLag { end, ..*queue }.messages(self.machine)
+            let (skipped, lost) = {
+                let (state, name) = (self.machine.state(), (group, self.topic, queue_id));
+                let offset = state
+                    .consumer_offset(group, self.topic, queue_id)
+                    .unwrap_or(0);
+                let before = |offset| state.skipped.owed_before(name, offset);
+                (before(offset), before(offset.min(floor)))
+            };
+            let ahead = QueueLag {
+                committed: queue.committed.map(|offset| offset + skipped),
+                end: floor,
+                ..*queue
+            };
+            lost + ahead.messages(self.machine)
         };
-        self.count(|_, queues| queues.iter().map(in_queue).sum())
+        self.count(|group, queues| {
+            let each = (0..).zip(queues);
+            each.map(|(id, queue)| in_queue(group, id, queue)).sum()
+        })
     }
 
     /// Returns what goes with the whole topic, including the retries of its popped messages.
@@ -157,10 +173,13 @@ pub(crate) fn unclaimed_topics(node: &Arc<Node>) -> Vec<String> {
 }
 
 /// Returns the losses for an answer. Those of the groups that the caller may not see are added up under an empty name.
-pub(super) fn shown(caller: &Caller, losses: Losses) -> Vec<GroupLoss> {
+pub(super) fn shown(node: &Node, caller: &Caller, losses: Losses) -> Vec<GroupLoss> {
     GroupLoss::summed(losses.into_iter().map(|(group, messages)| {
         match caller.may(Permission::group(Action::Get, &group)) {
-            true => GroupLoss::new(group, messages),
+            true => GroupLoss {
+                estimated: node.machine.state().shares_topics(&group),
+                ..GroupLoss::new(group, messages)
+            },
             false => GroupLoss::new(String::new(), messages),
         }
     }))

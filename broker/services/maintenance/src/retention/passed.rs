@@ -70,6 +70,9 @@ fn look(node: &Node, sessions: &Sessions, parser: &FilterParser) -> Passed {
                 continue;
             }
             for queue in lag::queues_of(machine, &group, &topic) {
+                if queue.first_skipped.is_some() {
+                    continue;
+                }
                 let (key, next) = ((group.clone(), queue.number), queue.committed.unwrap_or(0));
                 let before = known.get(&key).filter(|before| before.start == next);
                 let mut until = before.map_or(next, |before| before.end);

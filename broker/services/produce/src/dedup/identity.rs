@@ -235,7 +235,13 @@ fn has_ceased_to_wait(node: &Node, stored: &MessageRecord) -> bool {
         return stored.queue_offset < node.machine.state().schedule.get(stored.queue_id + 1);
     }
     if stored.topic != TIMER_TOPIC {
-        return delay::asks(&stored.properties) || delay::has_level(&stored.properties);
+        let has_waited = stored
+            .properties
+            .get(properties::PROPERTY_TIMER_OUT_MS)
+            .is_some();
+        return has_waited
+            || delay::asks(&stored.properties)
+            || delay::has_level(&stored.properties);
     }
     let property = |name| stored.properties.get(name).unwrap_or_default();
     let due_ms = property(properties::PROPERTY_TIMER_OUT_MS)

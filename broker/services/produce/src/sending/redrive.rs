@@ -143,20 +143,16 @@ impl ProduceService {
         if is_lite {
             return Some("it reads lite topics, which have no retries");
         }
-        let (connected, readers) = (
-            self.sessions.consumer_group(group).unwrap_or_default(),
-            &self.sessions.activity,
-        );
+        let (sessions, readers) = (&self.sessions, &self.sessions.activity);
         if readers.reads_any(group, Way::Pop, READS_WITHIN) {
             return None;
         }
-        if (has_broadcast || connected.message_model == "BROADCASTING")
-            && !self.sessions.has_clustering_member(group)
+        if (has_broadcast || sessions.is_broadcasting(group))
+            && !sessions.has_clustering_member(group)
         {
             return Some("its members broadcast, and read no retries");
         }
-        let is_deaf = connected.consume_type == "CONSUME_ACTIVELY"
-            && readers.reads_any(group, Way::Pull, READS_WITHIN)
+        let is_deaf = sessions.is_pulled_by_hand(group)
             && !readers.reads(group, &name::retry_topic(group), Way::Pull, READS_WITHIN);
         is_deaf.then_some("its members are pull consumers that read no retries")
     }

@@ -66,6 +66,7 @@ impl ProduceService {
                 "SERVICE_NOT_AVAILABLE",
             ));
         }
+        message.adopt_dead_letter();
         let max = request.max_reconsume_times.unwrap_or(group.retry_max_times);
         let next = match group.retry_queue_nums > 0 {
             true => next_of(message.reconsume_times, max, request.redelivery),

@@ -43,6 +43,8 @@ impl ProduceService {
         }
         if returned::holds_returned(request.topic) {
             returned::vet(node, caller, request.topic, &mut marks)?;
+        } else {
+            delay::begin_anew(&mut marks);
         }
         let mut topic = request.topic.to_owned();
         let mut queue_id = priority::take_queue(&mut marks, write_queues).unwrap_or(queue_id);

@@ -136,6 +136,19 @@ pub(crate) fn forget(properties: &mut Properties) {
     }
 }
 
+/// Lets a message that a producer has received from the timer, and sends again, ask for a new time.
+pub(crate) fn begin_anew(properties: &mut Properties) {
+    if properties.get(PROPERTY_TIMER_OUT_MS).is_some() && asks(properties) {
+        properties.remove(PROPERTY_TIMER_OUT_MS);
+    }
+}
+
+/// Removes the delay of a message that is due. If it is sent again, it then waits only if its producer says so.
+pub(super) fn drop_delays(properties: &mut Properties) {
+    properties.remove(PROPERTY_TIMER_DELAY_SEC);
+    properties.remove(PROPERTY_TIMER_DELAY_MS);
+}
+
 fn drop_requests(properties: &mut Properties) {
     for (key, _) in REQUESTS {
         properties.remove(key);

@@ -512,13 +512,14 @@ fn rolled(mut record: MessageRecord) -> Option<MessageRecord> {
     Some(record)
 }
 
-/// Builds the message for its real topic. The timer properties stay, as in RocketMQ.
+/// Builds the message for its real topic. The times stay in its properties, as in RocketMQ.
 fn delivered(state: &State, mut record: MessageRecord, now_ms: u64) -> Option<MessageRecord> {
     let properties = &mut record.properties;
     let queue_id = properties.get(PROPERTY_REAL_QUEUE_ID)?.parse().ok()?;
     record.topic = properties.get(PROPERTY_REAL_TOPIC)?.to_owned();
     record.queue_id = state.topics.queue_for(&record.topic, queue_id);
     let stored_ms = record.store_timestamp_ms.to_string();
+    super::delay::drop_delays(properties);
     properties.set(PROPERTY_TIMER_ENQUEUE_MS, &stored_ms);
     properties.set(PROPERTY_TIMER_DEQUEUE_MS, &now_ms.to_string());
     Some(record)

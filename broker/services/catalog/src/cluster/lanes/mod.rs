@@ -12,6 +12,7 @@ pub(crate) mod rules;
 
 use std::{sync::Arc, time::Duration};
 
+use raftmq_groups::clients::subscriptions::beyond_base;
 use raftmq_node::{
     error::{Cause, Error},
     names::registry::exchange::{Exchange, LaneStanding},
@@ -28,11 +29,12 @@ use raftmq_state::{
         Lane,
         settings::{LaneSettings, Mark, Phase},
     },
-    level::LEVEL_LANES,
+    level::{LEVEL_LANES, LEVEL_OWED},
 };
+use raftmq_telemetry::advice::shell_word;
 use tokio::time::sleep;
 
-use self::rules::{Find, Group};
+use self::rules::{Closing, Find, Group};
 use super::{CatalogService, groups, records::Draft};
 
 const END_INTERVAL: Duration = Duration::from_secs(1);
@@ -123,9 +125,54 @@ impl CatalogService {
         }
     }
 
+    /// Fails if the base would pass messages that the running canary of an open lane gets until now.
+    pub(crate) async fn check_closing(&self, lane: &str) -> Result<(), Error> {
+        let record = self.node.machine.state().lanes.get(lane).cloned();
+        let Some(Lane { base, .. }) = record.filter(|one| one.closed.is_none()) else {
+            return Ok(());
+        };
+        self.clients.exchange_filters().await;
+        let Some((topic, filter)) = beyond_base(&self.node, self.clients.sessions(), (&base, lane))
+        else {
+            return Ok(());
+        };
+        let text = format!(
+            "lane {lane} stays open: its canary subscribes to \"{filter}\" in topic {topic}, and group {base} may pass some \
+             of those messages. Release the base first, or roll back with `raftmq lane remove {}`",
+            shell_word(lane)
+        );
+        Err(Error::new(Cause::Conflict, text))
+    }
+
+    /// Fails if a group is a lane whose canary runs. Its next heartbeat would create an ordinary group.
+    pub(crate) async fn check_no_canary(&self, group: &str) -> Result<(), Error> {
+        let is_lane =
+            (self.node.group(group)).is_some_and(|one| LaneSettings(&one).base().is_some());
+        let runs = async || {
+            self.clients.sessions().has_consumers(group)
+                || !self.clients.consumers_of(group).await.is_empty()
+        };
+        if is_lane && runs().await {
+            let text = format!(
+                "group {group} was a lane, and its canary still runs. Stop that first, or it would get every message of its \
+                 topics"
+            );
+            return Err(Error::new(Cause::Conflict, text));
+        }
+        Ok(())
+    }
+
     /// Returns once the lane is closed under this broker name, and with `is_paused` also paused.
     pub(crate) async fn close_lane(&self, lane: &str, is_paused: bool) -> Result<(), Error> {
-        self.edit_groups(&|find: Find<'_>| rules::close(find, lane, is_paused))
+        let closing = match is_paused {
+            false => self
+                .check_closing(lane)
+                .await
+                .map(|()| Closing::Promotion)?,
+            true if self.node.machine.level() < LEVEL_OWED => Closing::Pause,
+            true => Closing::Removal,
+        };
+        self.edit_groups(&|find: Find<'_>| rules::close(find, lane, closing))
             .await?;
         match self.node.machine.state().lanes.get(lane) {
             Some(one) if one.closed.is_none() => Err(Error::new(
@@ -163,9 +210,22 @@ impl CatalogService {
                 Some(record) if record.base != base => {
                     Some(format!("group {lane} is a lane of group {}", record.base))
                 }
+                _ if self.has_late_retries(lane).await? => Some(format!(
+                    "the last canary of lane {lane} has sent messages back after its end. They go to its base when they are \
+                     due and the base runs; wait for that, or choose another name"
+                )),
                 _ => conflict,
             },
         })
+    }
+
+    async fn has_late_retries(&self, lane: &str) -> Result<bool, Error> {
+        let Some(ended) = self.node.machine.state().ended_lane(lane) else {
+            return Ok(false);
+        };
+        let machine = Arc::clone(&self.node.machine);
+        let check = move || !Backlog::of(&machine, &ended).is_empty();
+        Ok(self.node.cold_reads.run(check).await?)
     }
 
     /// Whether a lane is closed and has nothing left here, and its base has passed all its messages.

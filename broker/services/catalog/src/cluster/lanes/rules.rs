@@ -7,7 +7,7 @@ use raftmq_node::error::{Cause, Error};
 use raftmq_remoting::{body::SubscriptionGroupConfig, name};
 use raftmq_state::{
     changed_attributes,
-    lane::settings::{BASE, LaneSettings, Mark, PREFIX, Phase},
+    lane::settings::{BASE, LaneSettings, Mark, PREFIX, Phase, REMOVED},
     lite::GroupSettings,
 };
 use raftmq_telemetry::advice::shell_word;
@@ -37,8 +37,9 @@ pub(crate) fn put(find: Find<'_>, request: &Group) -> Result<Vec<Group>, Error> 
     let before = find(&request.group_name).unwrap_or_else(|| Group::new(&request.group_name));
     let mut changes = request.attributes.clone();
     // Tools send back what they have read, and copy groups to other clusters.
-    let is_brokers =
-        |key: &str| key == BASE || matches!(Phase::of_key(key), Some((_, Phase::Closed)));
+    let is_brokers = |key: &str| {
+        key == BASE || key == REMOVED || matches!(Phase::of_key(key), Some((_, Phase::Closed)))
+    };
     changes.retain(|key, _| !key.strip_prefix('+').is_some_and(is_brokers));
     let attributes = changed_attributes(Some(&before.attributes), changes);
     let mut after = Group {
@@ -46,6 +47,9 @@ pub(crate) fn put(find: Find<'_>, request: &Group) -> Result<Vec<Group>, Error> 
         ..request.clone()
     };
     check_as_lane(find, &before, &after)?;
+    if after.consume_enable {
+        after.attributes.remove(REMOVED);
+    }
     for (lane, phase, mark) in LaneSettings(&before).lanes() {
         let kept = after.attributes.get(&phase.key(lane)).cloned();
         match (phase, kept) {
@@ -182,6 +186,7 @@ fn opened(find: Find<'_>, base: &Group, lane: &str, mark: &Mark) -> Result<Group
         ));
     }
     check_settings(&group)?;
+    group.attributes.remove(REMOVED);
     group.consume_enable |= group
         .attributes
         .insert(BASE.to_owned(), name.clone())
@@ -211,8 +216,18 @@ pub(super) fn open(
     )
 }
 
-/// Closes a lane, and with `is_paused` also pauses its group.
-pub(super) fn close(find: Find<'_>, lane: &str, is_paused: bool) -> Result<Vec<Group>, Error> {
+/// What becomes of the messages that a lane has when it is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Closing {
+    /// Its canary finishes them.
+    Promotion,
+    /// It is paused, and requests hand them to the base.
+    Pause,
+    /// The same, and the leaders hand over what the requests leave. Needs feature level 22.
+    Removal,
+}
+
+pub(super) fn close(find: Find<'_>, lane: &str, closing: Closing) -> Result<Vec<Group>, Error> {
     let group = find(lane).filter(|group| LaneSettings(group).base().is_some());
     let mut group = group
         .ok_or_else(|| Error::new(Cause::GroupNotFound, format!("there is no lane {lane}")))?;
@@ -221,7 +236,12 @@ pub(super) fn close(find: Find<'_>, lane: &str, is_paused: bool) -> Result<Vec<G
         Some(base) => put(find, &with_change(&base, key, String::new()))?,
         None => Vec::new(),
     };
-    group.consume_enable &= !is_paused;
+    group.consume_enable &= closing == Closing::Promotion;
+    if closing == Closing::Removal && !groups.is_empty() {
+        group
+            .attributes
+            .insert(REMOVED.to_owned(), "true".to_owned());
+    }
     groups.push(group);
     Ok(groups)
 }
@@ -234,9 +254,10 @@ pub(super) fn end(find: Find<'_>, base: &str, lane: &str) -> Vec<Group> {
     if base.attributes.remove(&Phase::Closed.key(lane)).is_none() {
         return Vec::new();
     }
-    let paused = find(lane).map(|lane| Group {
-        consume_enable: false,
-        ..lane
+    let paused = find(lane).map(|mut lane| {
+        lane.consume_enable = false;
+        lane.attributes.remove(REMOVED);
+        lane
     });
     paused.into_iter().chain([base]).collect()
 }

@@ -51,7 +51,8 @@ impl Groups {
     }
 
     fn end(&mut self) {
-        self.edit(|find| close(find, "l", false)).unwrap();
+        self.edit(|find| close(find, "l", Closing::Promotion))
+            .unwrap();
         self.edit(|find| Ok(end(find, "g", "l"))).unwrap();
     }
 

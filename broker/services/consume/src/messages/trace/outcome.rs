@@ -434,9 +434,13 @@ impl Judge<'_> {
             .find(|skip| {
                 skip.spans(queue, copy.queue_offset) && self.leaves_out(&skip.filter(), copy)
             })?;
+        let by_itself = match skip.is_exact {
+            true => "It comes as a retry once all members subscribe to it. ",
+            false => "",
+        };
         Some(format!(
-            "A member with the filter \"{}\" has skipped it, although another subscribed to it. `raftmq group reset {} {} \
-             --to skipped` replays it.",
+            "A member with the filter \"{}\" has skipped it, although another subscribed to it. {by_itself}`raftmq group \
+             reset {} {} --to skipped` replays it.",
             skip.expression,
             shell_word(group),
             shell_word(self.topic)

@@ -96,6 +96,23 @@ impl Sessions {
         found
     }
 
+    /// Returns the topics to which the clustering members of a group subscribe, at any broker.
+    pub(in crate::clients) fn clustering_topics(&self, group: &str) -> BTreeSet<String> {
+        let inner = self.lock();
+        let here = inner.consumers.get(group).into_iter();
+        let here = here.flat_map(|group| group.filters.clustering().map(|(topic, _)| topic));
+        let there = inner.elsewhere.get(group).into_iter().flatten();
+        let all = here.chain(there.map(|(topic, _)| topic.as_str()));
+        all.map(str::to_owned).collect()
+    }
+
+    /// Returns the labels of the filters in the first topic for which the members of a group differ.
+    pub fn differing_filters(&self, group: &str) -> Option<(String, Vec<String>)> {
+        let topic = self.differing_topics(group).into_iter().next()?;
+        let filters = self.subscribers(group, &topic, Asker::Unknown).clustering;
+        Some((topic, filters.iter().map(|one| one.label()).collect()))
+    }
+
     /// Calls `visit` with each group, topic and distinct filter of the clustering members that are connected here.
     pub(in crate::clients) fn visit_filters(
         &self,

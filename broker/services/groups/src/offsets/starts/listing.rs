@@ -38,8 +38,16 @@ impl Listing<'_> {
             // A consumer waits for this answer, and the source of an adopted start may have vanished just now.
             let is_for_consumer = asked.from.is_none();
             let adopted = self.passed_on(group, topic, is_for_consumer);
-            let both = own.into_iter().chain(adopted);
-            list.starts.extend(both.max_by_key(|(.., age_ms)| *age_ms));
+            let named = state.named.get(group, topic).filter(|_| is_for_consumer);
+            let named = named.map(|one| {
+                (
+                    group.clone(),
+                    topic.clone(),
+                    Some(self.now_ms.saturating_sub(one.time_ms)),
+                )
+            });
+            let all = own.into_iter().chain(adopted).chain(named);
+            list.starts.extend(all.max_by_key(|(.., age_ms)| *age_ms));
             let knows = self.is_leader && self.listed.is_some() && state.topic(topic).is_some();
             list.is_refuted = knows && list.starts.is_empty();
             return list;

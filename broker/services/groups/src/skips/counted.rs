@@ -1,22 +1,19 @@
-//! Records the messages that one member of a consumer group has passed while another subscribed to them
-//! (`filter/selection.rs`), so that they can be reported and replayed.
+//! Counts skipped messages below feature level 22, in the format of release 0.6.0.
 //!
 //! ```text
 //! key   := group "@" topic
 //! value := a list of Skip as JSON, one for each filter that has skipped
 //! ```
-//! A record is in the key-value table before the consumer passes its messages, so no failover hides a skip. A lost
-//! answer makes the count too high. A record that cannot be stored, for lack of room or of the feature level, stays in
-//! the memory of this node.
+//! A record that cannot be stored, for lack of room or of the feature level, stays in the memory of this node.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use raftmq_node::{Node, error::Error};
 use raftmq_state::{Command, level::LEVEL_SKIPS};
-use serde::{Deserialize, Serialize};
 
-use crate::filter::{Selection, Subscription};
+use super::Skip;
+use crate::filter::Subscription;
 
 const NAMESPACE: &str = "skipped";
 /// Most keys and bytes in the table, which other subjects need too.
@@ -30,39 +27,7 @@ const UNSTORED_MAX: usize = 16_384;
 const FILTERS_MAX: usize = 8;
 const SEVERAL: &str = "SEVERAL";
 
-/// What the members with one filter have skipped in one topic.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Skip {
-    /// Type and [label](Subscription::label) of that filter.
-    pub expression_type: String,
-    pub expression: String,
-    pub messages: u64,
-    /// When the last one was skipped. Unit: ms since 1970.
-    pub last_ms: u64,
-    /// By the internal number of a queue, the first and the last offset.
-    pub queues: BTreeMap<u32, (u64, u64)>,
-}
-
 impl Skip {
-    /// Whether a member with this subscription may want one of the messages.
-    pub(crate) fn concerns(&self, subscription: &Subscription) -> bool {
-        let is_same =
-            self.expression_type == subscription.key().0 && self.expression == subscription.label();
-        !is_same && !self.filter().covers(subscription)
-    }
-
-    /// Returns the filter that has skipped, as far as the record has it.
-    pub fn filter(&self) -> Arc<Subscription> {
-        Subscription::of_expression(Some(&self.expression_type), &self.expression)
-    }
-
-    /// Whether an offset lies between the first and the last skipped message of a queue.
-    pub fn spans(&self, queue: u32, offset: u64) -> bool {
-        let span = self.queues.get(&queue);
-        span.is_some_and(|(first, last)| (*first..=*last).contains(&offset))
-    }
-
     fn widen(&mut self, queue: u32, (first, last): (u64, u64)) {
         let span = self.queues.entry(queue).or_insert((first, last));
         *span = (span.0.min(first), span.1.max(last));
@@ -75,28 +40,15 @@ impl Skip {
 
 /// Messages of one queue that a consumer is about to skip.
 #[derive(Debug, Clone)]
-pub struct Skipping {
-    filter: Arc<Subscription>,
-    queue: u32,
-    offsets: Vec<u64>,
-}
-
-impl Skipping {
-    /// `queue` is the internal number of the queue. `offsets` are those that the selection skips, in ascending order.
-    pub fn by(selection: &Selection, queue: u32, offsets: Vec<u64>) -> Self {
-        let filter = selection
-            .skipping()
-            .expect("a selection skips only what others subscribe to");
-        Self {
-            filter: Arc::clone(filter),
-            queue,
-            offsets,
-        }
-    }
+pub(super) struct Counting {
+    pub filter: Arc<Subscription>,
+    /// The internal number of the queue.
+    pub queue: u32,
+    pub offsets: Vec<u64>,
 }
 
 /// Adds the messages that are not counted yet, and returns whether there are any.
-fn add(skips: &mut Vec<Skip>, skipping: &Skipping, now_ms: u64) -> bool {
+fn add(skips: &mut Vec<Skip>, skipping: &Counting, now_ms: u64) -> bool {
     let mut blank = Skip {
         expression_type: skipping.filter.key().0.to_owned(),
         expression: skipping.filter.label(),
@@ -141,126 +93,85 @@ fn merged(mut stored: Vec<Skip>, unstored: Vec<Skip>) -> Vec<Skip> {
     stored
 }
 
-/// The part of the records that only this process has.
+/// The part of the records that only this process has. Whoever changes records must have the [`super::SkipsTurn`].
 #[derive(Debug, Default)]
-pub struct Skips {
+pub(super) struct Counts {
     /// What callers want recorded while they wait for their turn, each with its key.
-    waiting: Mutex<Vec<(String, Skipping)>>,
+    waiting: Mutex<Vec<(String, Counting)>>,
     unstored: Mutex<BTreeMap<String, Vec<Skip>>>,
-    turn: tokio::sync::Mutex<()>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
-fn key_of(group: &str, topic: &str) -> String {
+fn key_of((group, topic): (&str, &str)) -> String {
     format!("{group}@{topic}")
 }
 
-impl Skips {
-    /// Returns the records of a group in a topic.
-    pub fn of(&self, node: &Node, group: &str, topic: &str) -> Vec<Skip> {
-        self.at(node, &key_of(group, topic))
+impl Counts {
+    pub(super) fn of(&self, node: &Node, reader: (&str, &str)) -> Vec<Skip> {
+        self.at(node, &key_of(reader))
     }
 
     fn at(&self, node: &Node, key: &str) -> Vec<Skip> {
         // In this order, because a record leaves the memory once it is stored.
-        let unstored = lock(&self.unstored).get(key).cloned();
+        let unstored = self.unstored.lock().get(key).cloned();
         let state = node.machine.state();
         let stored = state.key_values.get(NAMESPACE, key);
         let stored = stored.and_then(|value| serde_json::from_str(value).ok());
         merged(stored.unwrap_or_default(), unstored.unwrap_or_default())
     }
 
-    /// Returns each group and topic that has records: all, or those of one group.
-    pub fn readers(&self, node: &Node, group: Option<&str>) -> Vec<(String, String)> {
-        let prefix = group.map(|group| key_of(group, "")).unwrap_or_default();
-        let mut keys = Vec::from_iter(lock(&self.unstored).keys().cloned());
+    /// Returns each group and topic that has records: all, or those of one group. Some may come twice.
+    pub(super) fn readers(&self, node: &Node, group: Option<&str>) -> Vec<(String, String)> {
+        let prefix = group.map(|group| key_of((group, ""))).unwrap_or_default();
+        let mut keys = Vec::from_iter(self.unstored.lock().keys().cloned());
         keys.retain(|key| key.starts_with(&prefix));
         let state = node.machine.state();
         let stored = state.key_values.keys_with_prefix(NAMESPACE, &prefix);
         keys.extend(stored.map(str::to_owned));
-        drop(state);
-        keys.sort_unstable();
-        keys.dedup();
         let pairs = keys.iter().filter_map(|key| key.split_once('@'));
         Vec::from_iter(pairs.map(|(group, topic)| (group.to_owned(), topic.to_owned())))
     }
 
-    /// Records messages before their consumer passes them. After an error it must not pass them.
-    pub async fn record(
-        &self,
-        node: &Node,
-        (group, topic): (&str, &str),
-        skipping: Skipping,
-    ) -> Result<(), Error> {
-        if !node.is_serving() && !node.has_lost_master() {
-            return Err(node.why_no_leader());
-        }
-        // Whoever has the next turn stores it with all others that wait. That may fail, so it is added again here.
-        let own = (key_of(group, topic), skipping);
-        lock(&self.waiting).push(own.clone());
-        let turn = self.turn(node).await;
-        lock(&self.waiting).push(own);
-        turn.store().await
+    /// Leaves messages to the next [`Self::store`].
+    pub(super) fn enqueue(&self, reader: (&str, &str), counting: Counting) {
+        self.waiting.lock().push((key_of(reader), counting));
     }
 
-    /// Waits for the sole right to change the records.
-    pub async fn turn<'a>(&'a self, node: &'a Node) -> SkipsTurn<'a> {
-        SkipsTurn {
-            node,
-            memory: self,
-            _turn: self.turn.lock().await,
-        }
-    }
-}
-
-/// While this exists, no consumer skips a message.
-#[derive(Debug)]
-pub struct SkipsTurn<'a> {
-    node: &'a Node,
-    memory: &'a Skips,
-    _turn: tokio::sync::MutexGuard<'a, ()>,
-}
-
-impl SkipsTurn<'_> {
     /// Stores the records that are only in memory, as far as there is room.
-    pub async fn store(&self) -> Result<(), Error> {
-        let (node, memory) = (self.node, self.memory);
-        let waiting = std::mem::take(&mut *lock(&memory.waiting));
-        for (key, skipping) in waiting {
-            let mut skips = memory.at(node, &key);
-            if add(&mut skips, &skipping, node.clock.now_ms()) {
-                self.remember(key, skips);
+    pub(super) async fn store(&self, node: &Node) -> Result<(), Error> {
+        let waiting = std::mem::take(&mut *self.waiting.lock());
+        for (key, counting) in waiting {
+            let mut skips = self.at(node, &key);
+            if add(&mut skips, &counting, node.clock.now_ms()) {
+                self.remember(node, key, skips);
             }
         }
         if node.machine.level() < LEVEL_SKIPS || !node.is_serving() && node.has_lost_master() {
             return Ok(());
         }
-        let mut keys = Vec::from_iter(lock(&memory.unstored).keys().cloned());
+        let mut keys = Vec::from_iter(self.unstored.lock().keys().cloned());
         let mut commands = Vec::new();
         keys.retain(|key| {
-            let command = self.put(key, &memory.at(node, key));
+            let command = put(node, key, &self.at(node, key));
             command.map(|command| commands.push(command)).is_some()
         });
         let outcome = node.propose_all(commands).await;
         // After an error the consumers stay where they are. A later leader counts what they skip then.
-        let mut unstored = lock(&memory.unstored);
+        let mut unstored = self.unstored.lock();
         for key in &keys {
             unstored.remove(key);
         }
         outcome
     }
 
-    /// Keeps only these records of a group in a topic.
-    pub async fn replace(
+    pub(super) async fn forget(
         &self,
-        (group, topic): (&str, &str),
-        kept: Vec<Skip>,
+        node: &Node,
+        reader: (&str, &str),
+        gone: &Skip,
     ) -> Result<(), Error> {
-        let (node, key) = (self.node, key_of(group, topic));
-        let put = self.put(&key, &kept).filter(|_| !kept.is_empty());
+        let (key, mut kept) = (key_of(reader), self.of(node, reader));
+        kept.retain(|one| !one.has_filter_of(gone));
+        let put = put(node, &key, &kept).filter(|_| !kept.is_empty());
         let is_stored = put.is_some();
         let had_any = (node.machine.state().key_values.get(NAMESPACE, &key)).is_some();
         let delete = had_any.then(|| Command::DeleteKv {
@@ -270,49 +181,49 @@ impl SkipsTurn<'_> {
         if let Some(command) = put.or(delete) {
             node.propose(command).await?;
         }
-        lock(&self.memory.unstored).remove(&key);
+        self.unstored.lock().remove(&key);
         if !is_stored && !kept.is_empty() {
-            self.remember(key, kept);
+            self.remember(node, key, kept);
         }
         Ok(())
     }
 
-    fn remember(&self, key: String, skips: Vec<Skip>) {
-        let mut unstored = lock(&self.memory.unstored);
+    fn remember(&self, node: &Node, key: String, skips: Vec<Skip>) {
+        let mut unstored = self.unstored.lock();
         if unstored.len() < UNSTORED_MAX || unstored.contains_key(&key) {
             unstored.insert(key, skips);
         } else {
-            self.node.metrics.limit_reached("metadata");
+            node.metrics.limit_reached("metadata");
         }
     }
+}
 
-    /// Returns the command that stores the records of a key; `None` without room or the feature level.
-    fn put(&self, key: &str, skips: &[Skip]) -> Option<Command> {
-        let value = serde_json::to_string(skips).expect("skips are plain data");
-        if value.len() > VALUE_BYTES_MAX || !self.node.accepts_metadata() {
-            return None;
-        }
-        let state = self.node.machine.state();
-        let (table, level) = (&state.key_values, state.level());
-        let others = || table.iter(NAMESPACE).filter(|(other, _)| *other != key);
-        let has_room = level >= LEVEL_SKIPS
-            && others().count() < KEYS_MAX
-            && others().map(|(_, value)| value.len()).sum::<usize>() + value.len() <= BYTES_MAX
-            && table.has_room(level, NAMESPACE, key, &value);
-        has_room.then(|| Command::PutKv {
-            namespace: NAMESPACE.to_owned(),
-            key: key.to_owned(),
-            value,
-        })
+/// Returns the command that stores the records of a key; `None` without room or the feature level.
+fn put(node: &Node, key: &str, skips: &[Skip]) -> Option<Command> {
+    let value = serde_json::to_string(skips).expect("skips are plain data");
+    if value.len() > VALUE_BYTES_MAX || !node.accepts_metadata() {
+        return None;
     }
+    let state = node.machine.state();
+    let (table, level) = (&state.key_values, state.level());
+    let others = || table.iter(NAMESPACE).filter(|(other, _)| *other != key);
+    let has_room = level >= LEVEL_SKIPS
+        && others().count() < KEYS_MAX
+        && others().map(|(_, value)| value.len()).sum::<usize>() + value.len() <= BYTES_MAX
+        && table.has_room(level, NAMESPACE, key, &value);
+    has_room.then(|| Command::PutKv {
+        namespace: NAMESPACE.to_owned(),
+        key: key.to_owned(),
+        value,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn skipping(tags: &str, queue: u32, offsets: &[u64]) -> Skipping {
-        Skipping {
+    fn skipping(tags: &str, queue: u32, offsets: &[u64]) -> Counting {
+        Counting {
             filter: Subscription::of_expression(None, tags),
             queue,
             offsets: offsets.to_vec(),
@@ -342,7 +253,7 @@ mod tests {
         }
         assert_eq!(skips.len(), FILTERS_MAX + 1);
         assert_eq!(skips.iter().map(|skip| skip.messages).sum::<u64>(), 100);
-        assert!(skips[FILTERS_MAX].concerns(&Subscription::of_expression(None, "t99")));
+        assert!(Subscription::of_expression(None, "t99").may_want(&skips[FILTERS_MAX].skipper()));
     }
 
     #[test]
@@ -351,8 +262,9 @@ mod tests {
         let mut skips = Vec::new();
         add(&mut skips, &skipping("A || B", 0, &[0]), 0);
         add(&mut skips, &skipping(&long, 0, &[1]), 0);
-        let concerns =
-            |at: usize, tags| skips[at].concerns(&Subscription::of_expression(None, tags));
+        let concerns = |at: usize, tags| {
+            Subscription::of_expression(None, tags).may_want(&skips[at].skipper())
+        };
         assert!(concerns(0, "A || C") && concerns(0, "*") && concerns(1, "A"));
         assert!(!concerns(0, "B||A") && !concerns(0, "B") && !concerns(1, &long));
     }
