@@ -5,24 +5,31 @@ use std::time::Duration;
 
 use clap::Args;
 use raftmq_client::{Access, Batch, Queue, Reading, Start, TopicReader};
+use raftmq_host::terminal::is_pipe_closed;
+use raftmq_remoting::body::TopicFilter;
 use raftmq_remoting::message::MessageRecord;
 use raftmq_remoting::tags::TagExpression;
 use raftmq_remoting::{RemotingCommand, RequestCode, SerializeType, message_id, name};
 use raftmq_telemetry::advice::shell_word;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
-use crate::group::members;
+use crate::group::{ask_filters, members};
 use crate::message::{MessageView, TOOLS_GROUP, plain_body, still_compressed};
 use crate::moment::{self, Moment};
+use crate::output::note;
 use crate::replay::warn_of_limits;
 
 /// How often the offsets of a group are committed. Source: the stock client's
 /// `persistConsumerOffsetInterval`, 5 s.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time for a program such as `head` to close its pipe after it has read enough.
+const PIPE_GRACE: Duration = Duration::from_millis(200);
 
 /// Delay level that means "no further retry". Source: RocketMQ's `ConsumeConcurrentlyContext`.
 const GIVEN_UP: i32 = -1;
@@ -63,6 +70,9 @@ pub struct ConsumeArgs {
     /// process no longer blocks the others.
     #[arg(long, requires = "group")]
     dead_letter: bool,
+    /// With --group, use --tag or --sql although that is not the group's own filter. The group loses what it leaves out.
+    #[arg(long, requires = "group")]
+    yes: bool,
     /// Before each message, print when and where it was stored, its tag, its keys and its id.
     #[arg(short, long)]
     verbose: bool,
@@ -96,6 +106,30 @@ fn parse_tags(text: &str) -> Result<String, String> {
 }
 
 impl ConsumeArgs {
+    /// Whether it selects all that a group with this filter does.
+    fn covers(&self, filter: &TopicFilter) -> bool {
+        let parse = |text| TagExpression::parse(text).ok();
+        match (&self.sql, filter.expression_type.as_str()) {
+            (Some(sql), kind) => kind == "SQL92" && sql.trim() == filter.expression,
+            (None, "TAG") => {
+                let both = self
+                    .tag
+                    .as_deref()
+                    .and_then(parse)
+                    .zip(parse(&filter.expression));
+                both.is_some_and(|(own, other)| {
+                    !other.is_all() && other.tags().iter().all(|tag| own.tags().contains(tag))
+                })
+            }
+            (None, _) => false,
+        }
+    }
+
+    fn is_filtered(&self) -> bool {
+        let is_all = |text: &str| TagExpression::parse(text).is_ok_and(|tags| tags.is_all());
+        self.sql.is_some() || self.tag.as_deref().is_some_and(|text| !is_all(text))
+    }
+
     fn reading(&self, patience: Duration) -> Reading {
         let (expression_type, expression) = match (&self.sql, &self.tag) {
             (Some(sql), _) => ("SQL92", sql.as_str()),
@@ -136,6 +170,9 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<(), CliError> {
     };
     if let Some(progress) = &progress {
         progress.refuse_members(&mut context).await?;
+        if args.is_filtered() && !args.yes {
+            progress.refuse_other_filter(&mut context, args).await?;
+        }
         if args.dead_letter && args.queue.is_some() && args.max == Some(1) {
             progress.refuse_popped(&mut context, &args.topic).await?;
         }
@@ -146,7 +183,12 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<(), CliError> {
     let printed = print_all(args, &mut context, &mut reader, progress.as_mut()).await;
     // Messages that were printed are committed, however printing ended.
     if let Some(progress) = &mut progress {
-        progress.commit(&mut context).await?;
+        progress.commit(&mut context, args).await?;
+        if !progress.offsets.is_empty() {
+            note(
+                "The pipe was closed early, so the last messages are not committed. Use --max instead.",
+            );
+        }
     }
     printed
 }
@@ -168,7 +210,7 @@ async fn holders(
     Ok(holders)
 }
 
-/// Prints messages until there are no more, the maximum is reached, or Ctrl-C is pressed.
+/// Prints messages until there are no more, the maximum is reached, or it is asked to stop.
 async fn print_all(
     args: &ConsumeArgs,
     context: &mut Context,
@@ -180,12 +222,14 @@ async fn print_all(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let interrupted = tokio::signal::ctrl_c();
     tokio::pin!(interrupted);
+    let mut terminated = signal(SignalKind::terminate()).map_err(CliError::signal)?;
     while left > 0 {
         let batch = tokio::select! { biased;
             signal = &mut interrupted => return signal.map_err(CliError::signal),
+            _ = terminated.recv() => return Ok(()),
             _ = ticks.tick(), if progress.is_some() => {
                 if let Some(progress) = progress.as_deref_mut() {
-                    progress.commit(context).await?;
+                    progress.commit(context, args).await?;
                 }
                 continue;
             }
@@ -290,6 +334,31 @@ impl Progress {
         )))
     }
 
+    /// Fails unless the filter of the command selects all that the group is known to subscribe to.
+    async fn refuse_other_filter(
+        &self,
+        context: &mut Context,
+        args: &ConsumeArgs,
+    ) -> Result<(), CliError> {
+        for broker in &self.brokers {
+            let stored = ask_filters(context, broker, &self.group)
+                .await?
+                .unwrap_or_default()
+                .stored;
+            let what = match stored.iter().find(|one| one.topic == self.topic) {
+                Some(filter) if args.covers(filter) => continue,
+                Some(filter) => format!("subscribes to \"{}\"", filter.expression),
+                None => "may subscribe to more".to_owned(),
+            };
+            return Err(CliError::Failed(format!(
+                "group {} {what}, and would lose the messages that this filter leaves out. Read without --group, or repeat \
+                 the command with --yes",
+                self.group
+            )));
+        }
+        Ok(())
+    }
+
     /// Fails if the group has popped messages that are not finished. Its offset has passed those, so the message there is
     /// not the one that fails.
     async fn refuse_popped(&self, context: &mut Context, topic: &str) -> Result<(), CliError> {
@@ -308,9 +377,10 @@ impl Progress {
         Ok(())
     }
 
-    /// Commits the changed offsets, unless consumers of the group have connected meanwhile.
-    async fn commit(&mut self, context: &mut Context) -> Result<(), CliError> {
-        if self.offsets.is_empty() {
+    /// Commits the changed offsets, unless consumers of the group have connected meanwhile, or the reader of the output has
+    /// gone without reading all. Messages that are dead letters now are committed in any case.
+    async fn commit(&mut self, context: &mut Context, args: &ConsumeArgs) -> Result<(), CliError> {
+        if self.offsets.is_empty() || !args.dead_letter && is_pipe_closed(PIPE_GRACE) {
             return Ok(());
         }
         self.refuse_members(context).await?;

@@ -21,6 +21,7 @@ pub(crate) use self::members::members;
 use self::offsets::{CloneArgs, ResetArgs};
 pub(crate) use self::offsets::{bound, committed, queue};
 use self::redrive::RedriveArgs;
+pub(crate) use self::skipped::ask_filters;
 use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::error::CliError;

@@ -2,6 +2,7 @@
 
 mod decide;
 mod list;
+mod show;
 
 use clap::{Args, Subcommand};
 use raftmq_remoting::body::{Decision, TransactionSelection};
@@ -9,6 +10,7 @@ use raftmq_remoting::body::{Decision, TransactionSelection};
 use self::decide::DecideArgs;
 use self::list::ListArgs;
 pub(crate) use self::list::is_undecided;
+use self::show::ShowArgs;
 use crate::completion;
 use crate::error::CliError;
 
@@ -17,6 +19,8 @@ use crate::error::CliError;
 pub enum TransactionCommand {
     /// List the transactions that are open or were given up.
     List(ListArgs),
+    /// Show the message of one of them, with its body.
+    Show(ShowArgs),
     /// Ask their producers now. A transaction that was given up is opened again.
     Check(DecideArgs),
     /// Commit transactions, so that consumers get their messages.
@@ -59,6 +63,7 @@ impl SelectionArgs {
 pub(crate) async fn run(command: &TransactionCommand) -> Result<(), CliError> {
     match command {
         TransactionCommand::List(args) => list::run(args).await,
+        TransactionCommand::Show(args) => show::run(args).await,
         TransactionCommand::Check(args) => decide::run(args, Decision::Check).await,
         TransactionCommand::Commit(args) => decide::run(args, Decision::Commit).await,
         TransactionCommand::Rollback(args) => decide::run(args, Decision::Rollback).await,

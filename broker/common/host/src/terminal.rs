@@ -8,10 +8,15 @@ use std::{
     io::{self, IsTerminal as _, Read as _, Write as _},
     panic,
     sync::Once,
+    time::Duration,
 };
 
 use parking_lot::Mutex;
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use rustix::{
+    event::{PollFd, PollFlags, poll},
+    fs::{FileType, fstat},
+    termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr},
+};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::mpsc,
@@ -33,6 +38,17 @@ const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 /// Terminal settings from before a [`Screen`] changed them. Static, so that the panic hook can restore them.
 static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
 static PANIC_HOOK: Once = Once::new();
+
+/// Whether standard output is a pipe whose reader has closed it, or does so within this time. Blocks for that long.
+#[must_use]
+pub fn is_pipe_closed(within: Duration) -> bool {
+    let output = io::stdout();
+    let is_pipe =
+        fstat(&output).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
+    // An error or a hang-up is reported without being asked for.
+    let mut watched = [PollFd::new(&output, PollFlags::empty())];
+    is_pipe && poll(&mut watched, within.try_into().ok().as_ref()) == Ok(1)
+}
 
 /// Returns the columns and rows of the terminal behind standard output.
 #[must_use]

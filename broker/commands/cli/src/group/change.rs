@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::lag::lag_of;
 use super::show::{GroupRow, find, find_at};
+use super::skipped::lanes_of;
 use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
@@ -219,6 +220,11 @@ pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
     let (mut rows, found) = (Vec::new(), find(&mut context, &args.group).await?);
     let brokers = Vec::from_iter(found.iter().map(|(broker, _)| broker.clone()));
+    if args.settings.enabled == Some(false) {
+        for lane in lanes_of(&mut context, &brokers, &args.group).await? {
+            note(&format!("Its lane {lane} pauses with it."));
+        }
+    }
     for (broker, before) in found {
         let mut config = before.clone();
         args.settings.apply(&mut config);

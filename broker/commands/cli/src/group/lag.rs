@@ -44,6 +44,9 @@ pub(crate) struct GroupLag {
     paused: bool,
     /// Messages not consumed yet, including retries.
     pub(crate) lag: i64,
+    /// Whether `lag` is only an upper bound, because the group shares its topics with a lane or a base.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    estimated: bool,
     /// The part of the lag that is in no queue yet: retries that wait for their delay.
     delayed_retries: i64,
     /// Current consumption rate.
@@ -108,6 +111,16 @@ impl GroupLag {
     pub(crate) fn note_pause(&self, output: Output) {
         if self.paused && output == Output::Table && !io::stdout().is_terminal() {
             note(&format!("Group {} is paused.", self.group));
+        }
+    }
+
+    fn note_estimate(&self, output: Output) {
+        if self.estimated && self.lag > 0 && output == Output::Table {
+            note(&format!(
+                "The lag of group {} is at most {}: a lane and its base also count each other's messages. `raftmq lane list` \
+                 counts those of the lanes.",
+                self.group, self.lag
+            ));
         }
     }
 
@@ -213,6 +226,7 @@ async fn queues_of(
     let order = |queue: &QueueLag| (queue.topic.clone(), queue.broker.clone(), queue.queue);
     lag.queues.sort_by_key(order);
     lag.note_pause(context.output);
+    lag.note_estimate(context.output);
     if lag.members > 0 {
         let is_same = |one: &QueueLag, next: &QueueLag| {
             (&one.topic, &one.broker) == (&next.topic, &next.broker)
@@ -259,6 +273,7 @@ async fn all(context: &mut Context) -> Result<Vec<GroupLag>, CliError> {
     for group in names {
         let lag = lag_of(context, &brokers, &group, None).await?;
         lag.note_pause(context.output);
+        lag.note_estimate(context.output);
         all.push(lag.without_queues());
     }
     Ok(all)
@@ -282,6 +297,7 @@ pub(crate) async fn lag_of(
         lag.delayed_retries += progress.delayed_retries;
         lag.lag += progress.delayed_retries;
         lag.paused |= progress.is_paused;
+        lag.estimated |= progress.shares_topics;
     }
     lag.members = members(context, brokers, group).await?.len();
     Ok(lag)
@@ -295,6 +311,7 @@ pub(crate) struct Progress {
     /// The popped messages and their retries that a reset to the end of the topic discards, if one topic was asked for.
     pub(crate) unfinished: u64,
     is_paused: bool,
+    shares_topics: bool,
 }
 
 /// Returns the progress of a group on one broker, in one topic or in all.
@@ -322,6 +339,7 @@ pub(crate) async fn ask_progress(
     Ok(Progress {
         stats: answered.body()?,
         is_paused: fields.text("paused") == "true",
+        shares_topics: fields.text("sharesTopics") == "true",
         delayed_retries: count("delayedRetries"),
         unfinished: (count("popped") + count("popRetries")).unsigned_abs(),
     })

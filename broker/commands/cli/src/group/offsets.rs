@@ -215,6 +215,11 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
         .sort_by_key(|row| (row.broker.clone(), row.queue));
     let discards = args.queue.is_none() && matches!(start, Start::Last);
     warn_of_skipped(&mut context, &moves, discards).await?;
+    for lane in skipped::lanes_of(&mut context, &brokers, &args.group).await? {
+        note(&format!(
+            "warning: the marked messages of lane {lane} are left out; reset that group too if they should not be"
+        ));
+    }
     warn_of_limits(&mut context, &brokers, (&args.topic, args.queue), start).await;
     if !args.yes {
         note(ONLY_SHOWN);

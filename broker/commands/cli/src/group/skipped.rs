@@ -1,5 +1,7 @@
 //! The messages that a group has skipped while its members had different filters, and their replay.
 
+use std::collections::BTreeSet;
+
 use raftmq_remoting::body::{GroupFilters, SkippedReplay};
 use raftmq_remoting::{ResponseCode, request};
 use serde::Serialize;
@@ -58,7 +60,7 @@ impl Skipped {
 }
 
 /// Asks a broker name for the filters of a group. Returns `None` from RocketMQ, and from RaftMQ before 0.6.0.
-pub(super) async fn ask_filters(
+pub(crate) async fn ask_filters(
     context: &mut Context,
     broker: &str,
     group: &str,
@@ -70,6 +72,24 @@ pub(super) async fn ask_filters(
         ResponseCode::REQUEST_CODE_NOT_SUPPORTED | ResponseCode::NO_PERMISSION => Ok(None),
         _ => Ok(Some(answered.success()?.body()?)),
     }
+}
+
+/// Returns the lanes of a group that have not ended.
+pub(super) async fn lanes_of(
+    context: &mut Context,
+    brokers: &[String],
+    group: &str,
+) -> Result<BTreeSet<String>, CliError> {
+    let mut lanes = BTreeSet::new();
+    for broker in brokers {
+        lanes.extend(
+            ask_filters(context, broker, group)
+                .await?
+                .unwrap_or_default()
+                .lanes,
+        );
+    }
+    Ok(lanes)
 }
 
 /// A replay that was made, or would be.

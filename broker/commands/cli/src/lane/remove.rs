@@ -55,6 +55,9 @@ struct Removal {
     pending: u64,
     /// Whether the lane has nothing left under any broker name.
     removed: bool,
+    /// Whether some broker name needs another request to go on.
+    #[serde(skip)]
+    needs_command: bool,
 }
 
 impl Report for Removal {
@@ -159,6 +162,9 @@ pub(super) async fn run(args: &RemoveArgs) -> Result<(), CliError> {
             );
             Ok(())
         }
+        Ok(()) if !removal.needs_command => Err(CliError::Failed(
+            "the lane has messages left. The brokers hand them over when they are due, and `raftmq lane list` shows the lane until then".to_owned(),
+        )),
         _ => Err(CliError::Failed(
             "the lane may have messages left, and keeps them; repeat the command".to_owned(),
         )),
@@ -189,7 +195,7 @@ async fn hand_over(
     let (mut moved, mut has_told) = (Instant::now(), false);
     loop {
         let (mut unfinished, mut has_moved) = (BTreeMap::new(), false);
-        removal.pending = 0;
+        (removal.pending, removal.needs_command) = (0, false);
         for broker in &brokers {
             let answered = ask(context, broker, &request).await;
             let handed = answered.and_then(|one| {
@@ -198,6 +204,7 @@ async fn hand_over(
                     .transpose()?
                     .unwrap_or_default())
             });
+            removal.needs_command |= !handed.as_ref().is_ok_and(|one| one.goes_on);
             let why = match handed {
                 Err(error) => error.to_string(),
                 Ok(handed) => {

@@ -48,7 +48,7 @@ pub struct PutArgs {
     topic: String,
     #[command(flatten)]
     settings: SettingArgs,
-    /// Set a retention although it deletes messages.
+    /// Set a retention although it deletes messages, or move the keys of an ordered topic although it has a backlog.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -508,20 +508,20 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
     let settings = args.with_consent(&mut context).await?;
     let mut after = before.clone();
     settings.apply(&mut after);
+    let moves_keys = before.is_ordered() && before.write_queue_nums != after.write_queue_nums;
+    if moves_keys {
+        args.check_order(&mut context, &brokers).await?;
+    }
     let changes = args
         .change_keeping_messages(&mut context, &present, settings)
         .await?;
-    if before.is_ordered() && before.write_queue_nums != after.write_queue_nums {
-        let has_catalog = |change: &TopicChange| context.down.catalogs.contains_key(&change.broker);
+    if moves_keys
+        && changes
+            .iter()
+            .any(|one| one.write_queues != after.write_queue_nums)
+    {
         note(
-            match args.brokers.names_brokers() && changes.iter().all(has_catalog) {
-                true => {
-                    "Its queues change once its consumers have caught up; `raftmq topic resize` follows that."
-                }
-                false => {
-                    "warning: the keys of this ordered topic have moved at once; `raftmq topic resize` waits for its consumers"
-                }
-            },
+            "Its queues change once its consumers have caught up; `raftmq topic resize` follows that.",
         );
     }
     context
@@ -530,6 +530,30 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
 }
 
 impl PutArgs {
+    /// Without a catalog, the keys of an ordered topic move at once. That needs consent while a group has a backlog.
+    async fn check_order(&self, context: &mut Context, brokers: &[String]) -> Result<(), CliError> {
+        let mut alone = brokers.to_vec();
+        alone.retain(|name| !context.down.catalogs.contains_key(name));
+        if alone.is_empty() {
+            return Ok(());
+        }
+        let backlogs = Forecast::ask(context, &alone, &request::lost_with(&self.topic))
+            .await?
+            .losses;
+        if !backlogs.is_empty() && !self.yes {
+            return Err(CliError::Failed(format!(
+                "nothing was changed: without a catalog the keys of this ordered topic move at once, and new messages would \
+                 overtake the unconsumed ones: {}. Stop the producers and let the consumers catch up, or repeat the command \
+                 with --yes",
+                GroupLoss::list(&backlogs)
+            )));
+        }
+        note(
+            "warning: the keys of this ordered topic move at once; with a catalog, the change waits for its consumers",
+        );
+        Ok(())
+    }
+
     /// Makes the change. Unless `--read-queues` says otherwise, queues with unconsumed messages stay readable.
     async fn change_keeping_messages(
         &self,

@@ -121,11 +121,18 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), CliError> {
     args.listing.print(listed).await
 }
 
+pub(super) fn by_id(topic: &str, id: &str) -> TransactionSelection {
+    TransactionSelection {
+        topic: topic.to_owned(),
+        ids: vec![id.to_owned()],
+        with_new: true,
+        ..TransactionSelection::default()
+    }
+}
+
 /// Whether a broker name has an undecided transaction with this id. One that does not tell is passed over in silence.
 pub(crate) async fn is_undecided(context: &mut Context, topic: &str, id: &str) -> bool {
-    let (mut selection, mut found) = (TransactionSelection::default(), Found::default());
-    (selection.topic, selection.ids, selection.with_new) =
-        (topic.to_owned(), vec![id.to_owned()], true);
+    let (selection, mut found) = (by_id(topic, id), Found::default());
     let brokers = context.brokers_of_topic(topic, &BrokerArgs::all()).await;
     for broker in brokers.unwrap_or_default() {
         found
