@@ -3,7 +3,7 @@
 //! The seed chooses equal or unequal disks. Other programs write files to them, and the group suffers the usual faults.
 //! With an odd seed, every message has expired as soon as it is stored, as if days had passed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -24,12 +24,14 @@ use super::random::Random;
 use super::retention::add_group;
 use super::trial::{Plan, Report};
 
-/// Filled once and never consumed; consumed slowly, and now and then wholly; consumed at once; reached through timers.
-const TOPICS: [&str; 4] = ["Stopped", "Burst", "Busy", "Later"];
+/// Filled once and never consumed; consumed slowly, and now and then wholly; consumed at once; reached through timers and
+/// transactions; the retries of the group.
+const TOPICS: [&str; 5] = ["Stopped", "Burst", "Busy", "Later", "%RETRY%readers"];
 const STOPPED: usize = 0;
 const BURST: usize = 1;
 const BUSY: usize = 2;
 const LATER: usize = 3;
+const RETRIES: usize = 4;
 const GROUP: &str = "readers";
 /// The sizes of the disks, by the id of their machine. Unit: bytes.
 const DISKS: [[u64; 3]; 3] = [
@@ -66,12 +68,14 @@ const PAUSE: Duration = Duration::from_millis(100);
 struct Facts {
     is_producing: bool,
     /// By topic: the offset after the last acknowledged message, and the highest offset that the group has tried to commit.
-    ends: [u64; 4],
-    consumed: [u64; 4],
+    ends: [u64; TOPICS.len()],
+    consumed: [u64; TOPICS.len()],
     /// By topic, how many sends were refused for a backlog.
-    refusals: [u64; 4],
-    /// The ids of the acknowledged timers that have not been seen in their topic.
-    timers: BTreeSet<u64>,
+    refusals: [u64; TOPICS.len()],
+    /// The topic and the id of each acknowledged timer, half message and retry that has not been seen in that topic.
+    awaited: BTreeSet<(usize, u64)>,
+    /// By id, the request that commits a half message.
+    commits: BTreeMap<u64, RemotingCommand>,
     acknowledged: usize,
     pulls: usize,
     problems: Vec<String>,
@@ -194,18 +198,50 @@ impl User {
             if !self.facts().is_producing {
                 return;
             }
-            let request = super::delivery::send((TOPICS[LATER], 0), 0, id.to_be_bytes().to_vec());
-            let request = request.with_ext("i", "TIMER_DELAY_SEC\u{1}90\u{2}");
-            if self.ask(request).await.is_some() {
-                self.facts().timers.insert(id);
+            self.begin_waiting(id).await;
+            // Most transactions stay open until the end.
+            let commit = self.facts().commits.get(&(id / 2)).cloned();
+            if let Some(commit) = commit.filter(|_| self.random.once_in(4)) {
+                self.ask(commit).await;
             }
         }
+    }
+
+    /// Stores a timer, a half message or a delayed retry.
+    async fn begin_waiting(&mut self, id: u64) -> Option<()> {
+        let (properties, topic) = match id % 3 {
+            0 => ("TIMER_DELAY_SEC\u{1}90\u{2}", LATER),
+            1 => ("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p\u{2}", LATER),
+            _ => ("", RETRIES),
+        };
+        let request = super::delivery::send((TOPICS[LATER], 0), 0, id.to_be_bytes().to_vec());
+        let answer = self.ask(request.with_ext("i", properties)).await?;
+        let message_id = answer.ext_fields.get("msgId")?;
+        let address = u64::from_str_radix(&message_id[message_id.len() - 16..], 16).ok()?;
+        if topic == RETRIES {
+            let request = RemotingCommand::request(RequestCode::CONSUMER_SEND_MSG_BACK)
+                .with_ext("group", GROUP)
+                .with_ext("offset", address)
+                .with_ext("delayLevel", 6);
+            self.ask(request).await?;
+        } else if id % 3 == 1 {
+            let commit = RemotingCommand::request(RequestCode::END_TRANSACTION)
+                .with_ext("producerGroup", "p")
+                .with_ext("tranStateTableOffset", number(&answer, "queueOffset")?)
+                .with_ext("commitLogOffset", address)
+                .with_ext("commitOrRollback", 8)
+                .with_ext("fromTransactionCheck", false)
+                .with_ext("msgId", message_id);
+            self.facts().commits.insert(id, commit);
+        }
+        self.facts().awaited.insert((topic, id));
+        Some(())
     }
 
     /// Pulls from an offset, and returns where to go on.
     async fn pull(&mut self, topic: usize, offset: u64) -> Option<u64> {
         let request = in_queue(RequestCode::PULL_MESSAGE, topic).with_ext("queueOffset", offset);
-        let request = request.with_ext("maxMsgNums", if topic == LATER { 32 } else { 1 });
+        let request = request.with_ext("maxMsgNums", if topic >= LATER { 32 } else { 1 });
         let request = request.with_ext("sysFlag", 4).with_ext("subscription", "*");
         let answer = self.call(request).await?;
         let next = number(&answer, "nextBeginOffset").filter(|next| *next > offset)?;
@@ -218,9 +254,11 @@ impl User {
             );
             facts.problems.push(problem);
         }
-        for view in views(&answer.body).flatten().filter(|_| topic == LATER) {
+        for view in views(&answer.body).flatten().filter(|_| topic >= LATER) {
             let id = view.body().first_chunk().map(|id| u64::from_be_bytes(*id));
-            facts.timers.retain(|one| Some(*one) != id);
+            facts
+                .awaited
+                .retain(|one| (one.0, Some(one.1)) != (topic, id));
         }
         Some(next)
     }
@@ -276,12 +314,22 @@ impl User {
         }
     }
 
-    async fn await_timers(mut self) {
-        let mut offset = 0;
-        while !self.facts().timers.is_empty() {
-            match self.pull(LATER, offset).await {
-                Some(next) => offset = next,
-                None => sleep(10 * PAUSE).await,
+    /// F4: commits the open transactions, and waits for them, the timers and the retries.
+    async fn await_the_rest(mut self) {
+        let commits = std::mem::take(&mut self.facts().commits);
+        for topic in [LATER, RETRIES] {
+            let mut offset = 0;
+            while self.facts().awaited.iter().any(|one| one.0 == topic) {
+                if let Some(next) = self.pull(topic, offset).await {
+                    offset = next;
+                    continue;
+                }
+                for (id, commit) in &commits {
+                    if self.facts().awaited.contains(&(LATER, *id)) {
+                        self.ask(commit.clone()).await;
+                    }
+                }
+                sleep(10 * PAUSE).await;
             }
         }
     }
@@ -440,7 +488,10 @@ pub fn run(plan: Plan) -> Report {
     );
     // A batch of timers is delivered only if it would fit at its largest.
     life.disks = [256 << 20; 3];
-    life.finish(waiter.await_timers(), "F4: timers are not delivered");
+    life.finish(
+        waiter.await_the_rest(),
+        "F4: timers, transactions or retries are not delivered",
+    );
     let mut facts = std::mem::take(&mut *life.facts());
     facts.problems.dedup();
     let mut report = Report {

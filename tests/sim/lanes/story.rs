@@ -197,12 +197,12 @@ impl Lane {
         self.app.facts().dues.round(self.number).removing = now_ms;
         self.close(LaneChange::Stop { lane }).await;
         self.note("LaneRemoved");
-        // The command is repeated until the lane ends: a paused canary may still send back what it holds.
-        loop {
+        // The command may end early. The brokers hand over the rest, and what a paused canary still sends back.
+        for _ in 0..self.random.below(3) {
             self.admin.hand_over().await;
-            if self.admin.dead_letters().await.is_none() {
-                return;
-            }
+            sleep(2 * INTERVAL).await;
+        }
+        while self.admin.dead_letters().await.is_some() {
             sleep(2 * INTERVAL).await;
         }
     }

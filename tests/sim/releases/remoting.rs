@@ -46,7 +46,7 @@ pub(super) enum Source {
         topic: usize,
         name: usize,
     },
-    /// The retry topic under a broker name, which a member that pops pulls too.
+    /// The retry topic under a broker name, which every push consumer of a clustering group pulls.
     Retries {
         name: usize,
     },
@@ -342,7 +342,8 @@ impl Client {
                 share.extend(own.map(|(_, queue)| Source::Pulled(queue)));
             }
         }
-        let retries = (0..NAME_COUNT).filter(|name| *kind == Kind::Pop && is_own(*name));
+        let reads_retries = *kind != Kind::Lite && !group.broadcasts;
+        let retries = (0..NAME_COUNT).filter(|name| reads_retries && is_own(*name));
         share.extend(retries.map(|name| Source::Retries { name }));
         share
     }

@@ -1,5 +1,5 @@
 //! A seeded story of one group. In each round, its application is released once or twice while messages are sent. When
-//! all members agree again, the skipped messages are replayed and the round is judged.
+//! all members agree again, the skipped messages must arrive by themselves, or in some rounds after a replay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -275,16 +275,28 @@ impl Story {
         let topics = (0..TOPICS).filter(|topic| self.subscriptions[*topic].is_some());
         let places = topics.flat_map(|topic| (0..NAME_COUNT).map(move |name| (name, topic)));
         let places = Vec::from_iter(places);
+        let mut is_counted = true;
         for (name, topic) in places.iter().copied() {
-            self.check_count(name, topic, &skipped).await?;
+            is_counted &= self.is_counted(name, topic, &skipped).await?;
         }
-        self.replay(&places).await?;
+        // What is not counted any more must be on its way. A lite pull consumer reads no retries, so it needs a replay of
+        // what its predecessors have skipped.
+        let has_heirs = self.kind == Kind::Lite && self.kinds.len() > 1;
+        let replays = has_heirs || is_counted && self.random.once_in(3);
+        if replays {
+            self.replay(&places).await?;
+        }
         let is_missing = |skip: &&Skipped| !self.group.facts().dues.has(None, skip.message.id);
         comes_true(|| !skipped.iter().any(|skip| is_missing(&skip))).await;
-        if let Some(skip) = skipped.iter().find(is_missing) {
-            return Err(format!("S1: the replay has not brought back {skip:?}"));
+        match skipped.iter().find(is_missing) {
+            Some(skip) if replays => {
+                return Err(format!("S1: the replay has not brought back {skip:?}"));
+            }
+            Some(skip) => return Err(format!("S3: the broker has not delivered {skip:?}")),
+            None => {}
         }
-        (0..skipped.len()).for_each(|_| self.group.scene.world.count("Replayed"));
+        let how = if replays { "Replayed" } else { "HandedOver" };
+        (0..skipped.len()).for_each(|_| self.group.scene.world.count(how));
         self.settle().await?;
         match self.group.facts().dues.jumped_over(self.subscriptions) {
             Some(message) => Err(format!("S1: the replay has jumped over {message:?}")),
@@ -292,25 +304,20 @@ impl Story {
         }
     }
 
-    async fn check_count(&mut self, name: usize, topic: usize, skipped: &[Skipped]) -> Verdict {
+    /// Whether a broker name reports at least the messages that are missing there.
+    async fn is_counted(
+        &mut self,
+        name: usize,
+        topic: usize,
+        skipped: &[Skipped],
+    ) -> Result<bool, String> {
         let is_here =
             |skip: &&Skipped| skip.message.queue.name == name && skip.message.queue.topic == topic;
-        let here = Vec::from_iter(skipped.iter().filter(is_here));
         let Counted { all, replayable } = self.staff.skipped(name, topic).await;
-        let due = here.len();
-        if replayable < due as u64 {
-            let places = here
-                .iter()
-                .map(|skip| (skip.message.queue.id, skip.message.offset));
-            let (places, first) = (Vec::from_iter(places), here[0]);
-            return Err(format!(
-                "S3: {replayable} are reported of the {due} skipped messages {places:?}, first {first:?}"
-            ));
-        }
         if all > 0 && !self.group.facts().dues.has_differed(topic) {
             return Err(format!("S4: {all} are counted, with only one filter"));
         }
-        Ok(())
+        Ok(replayable >= skipped.iter().filter(is_here).count() as u64)
     }
 
     /// Replays each topic under each broker name. The group may be behind then, and must not be moved forward.
