@@ -74,12 +74,12 @@ def busy_neighbour(client):
     return remarks
 
 
-def send_over_grpc(broker, topic):
+def send_over_grpc(address, topic):
     """Returns the encoded answer."""
     system = grpc.bytes_field(3, b"0" * 34) + grpc.varint_field(5, 1) + grpc.varint_field(6, 1)
     parts = {1: grpc.bytes_field(2, topic.encode()), 3: system, 4: b"body"}
     request = grpc.bytes_field(1, b"".join(grpc.bytes_field(*part) for part in parts.items()))
-    address, method = broker.all_nodes["n1"]["grpcAddress"], "/apache.rocketmq.v2.MessagingService/SendMessage"
+    method = "/apache.rocketmq.v2.MessagingService/SendMessage"
     return next(grpc.call(address, method, request, metadata=[("x-mq-client-id", "producer")]))
 
 
@@ -98,7 +98,7 @@ def stopped_group(checks, broker, client):
     stored += early
     checks.check(0.5 < stored / VOLUMEFUL < 0.8, "a lone backlog takes most of the volume", stored)
     checks.check("group G has not consumed" in remark and "group delete G" in remark, "the refusal says why", remark)
-    answer = send_over_grpc(broker, "Orders")
+    answer = send_over_grpc(broker.all_nodes["n1"]["grpcAddress"], "Orders")
     checks.check(b"group G has not consumed" in answer, "a gRPC producer is told the same", answer)
     checks.check(problem(broker, "TopicRefused")["severity"] == "critical", "health reports the refusal")
     series = ('raftmq_backlog_remaining_seconds{group="G",topic="Orders"}', 0)

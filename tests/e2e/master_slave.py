@@ -18,6 +18,7 @@ import signal
 import subprocess
 import time
 
+import backlogs
 import cluster as e2e
 import configured
 import form_group
@@ -381,7 +382,8 @@ def sync_master(checks, pair):
     e2e.await_that("the slave to be in sync again", e2e.CATCH_UP_TIMEOUT, stored)
     master.kill()
     slave.kill()
-    master.start(inSyncReplicas=None, slaveTimeout=None)
+    (grpc_port,) = configured.free_ports(1)
+    master.start(inSyncReplicas=None, slaveTimeout=None, grpcServerPort=grpc_port)
     master.await_role("LEADER")
     is_told = lambda: send(master, 15)["code"]
     codes = {is_told()}
@@ -391,6 +393,8 @@ def sync_master(checks, pair):
     checks.check(is_stored and remoting.SUCCESS not in codes, "without its slave, a master stores and says so", answer)
     half = send(master, 17, "TRAN_MSG\x01true\x02PGROUP\x01P\x02")
     checks.check("in-sync replicas not enough" in half.get("remark", ""), "it refuses a transaction", half)
+    before, refused = end(), backlogs.send_over_grpc(f"127.0.0.1:{grpc_port}", TOPIC)
+    checks.check(b"in-sync replicas not enough" in refused and end() == before, "and a send over gRPC", refused)
     slave.start()
     slave.await_all_of(master)
 

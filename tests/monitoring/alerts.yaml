@@ -748,7 +748,7 @@ tests:
           - exp_labels: {severity: warning, raftmq_cluster: c, group: split}
             exp_annotations:
               summary: members of group split of c have different subscriptions
-              description: One member skips messages that another wants, and nobody consumes them.
+              description: Messages that only some members subscribe to wait until all do.
               runbook: broker/docs/monitoring.md#raftmqsubscriptionsdiffer
 
   - name: the catalog; a resize that ends soon is no alert

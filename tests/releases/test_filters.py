@@ -115,7 +115,7 @@ def test_a_new_tag_that_the_old_version_passes_is_counted_and_replayed(app, host
     sent = app.send("refunded", 20)
     assert app.delivered(app.send("paid")) == 4
     with Client(app.brokers) as admin:
-        admin.await_lag(app.name, 0)
+        admin.await_lag(app.name, 10)
     assert len(sent & set(app.got())) == 10
     assert app.skipped() == 10
     assert "10 messages" in e2e.await_that("the report", SOON, lambda: app.problem("MessagesSkipped"))

@@ -165,7 +165,7 @@ def test_lag_traces_and_the_console_agree_on_the_owner():
         client.await_lag("gray", 0)
         send(client, b"marked", GRAY | {"KEYS": "k"})
         client.await_lag("gray", 1)
-        assert cluster.result("topic delete T")[0]["losses"][-1] == {"group": "gray", "messages": 1}
+        assert cluster.result("topic delete T")[0]["losses"][-1] == {"group": "gray", "messages": 1, "estimated": True}
 
         def outcomes():
             traces = json.loads(cluster.command("message trace T k -o json").stdout or "[]")

@@ -2,7 +2,8 @@
 
 import pytest
 
-from delivery import Client, command
+import cluster as e2e
+from delivery import SOON, Client, command
 from releases.applications import GO, JAVA, Application, process
 from support import rolls
 
@@ -15,7 +16,7 @@ def rolled():
         yield brokers
 
 
-def test_members_that_differ_lose_nothing_in_a_roll_and_skips_are_counted_after_it(rolled, tmp_path):
+def test_members_that_differ_lose_nothing_in_a_roll_and_skips_are_delivered_after_it(rolled, tmp_path):
     with process(JAVA, rolled, tmp_path) as java, process(GO, rolled, tmp_path) as go, Application(rolled) as app:
         app.start(go, "old", "paid")
         app.start(java, "new", "paid || refunded")
@@ -32,7 +33,7 @@ def test_members_that_differ_lose_nothing_in_a_roll_and_skips_are_counted_after_
         sent = app.send("refunded", 20)
         assert app.delivered(app.send("paid")) == 4
         with Client(rolled) as admin:
-            admin.await_lag(app.name, 0)
+            admin.await_lag(app.name, 10)
         assert (len(sent & set(app.got())), app.skipped()) == (10, 10)
 
         leader = rolled.await_leader()
@@ -42,10 +43,31 @@ def test_members_that_differ_lose_nothing_in_a_roll_and_skips_are_counted_after_
         app.stop("old")
         app.await_rebalance("paid")
         app.await_members(1)
+        e2e.await_that("the skipped messages", 2 * SOON, lambda: sent <= set(app.got()))
+
+
+def test_the_counted_skips_and_the_open_lane_of_the_last_release_are_delivered_after_the_roll(tmp_path):
+    with (
+        rolls.running(rolls.earlier_broker()) as brokers,
+        process(JAVA, brokers, tmp_path) as java,
+        Application(brokers) as app,
+    ):
+        app.start(java, "old", "paid")
+        app.start(java, "new", "paid || refunded")
+        app.await_rebalance("paid")
+        assert command(brokers, "lane", "open", app.name, "gray", "--mark", "env=gray").returncode == 0
+        skipped, marked = app.send("refunded", 20), app.send("paid", 8, env="gray")
+        assert app.delivered(app.send("paid")) == 4
         assert app.skipped() == 10
-        replayed = app.replay()
-        assert replayed.returncode == 0, replayed.stderr
-        assert app.delivered(sent) == 20
+        for name in brokers.leader_last():
+            brokers.roll(name)
+        brokers.await_level(rolls.LEVEL_MAX)
+        app.stop("old")
+        e2e.await_that("the skipped messages", 3 * SOON, lambda: skipped <= set(app.got()))
+        assert not marked & set(app.got())
+        removal = command(brokers, "lane", "remove", "gray", "--yes")
+        assert removal.returncode == 0, removal.stderr
+        assert app.delivered(marked) == 8
 
 
 def test_a_lane_opens_only_after_the_rise_and_then_outlasts_a_failover(rolled, tmp_path):

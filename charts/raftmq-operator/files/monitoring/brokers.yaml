@@ -440,5 +440,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "members of group {{ $labels.group }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} have different subscriptions"
-          description: One member skips messages that another wants, and nobody consumes them.
+          description: Messages that only some members subscribe to wait until all do.
           runbook: broker/docs/monitoring.md#raftmqsubscriptionsdiffer
