@@ -137,6 +137,12 @@ impl DiskGuard {
         room(log).saturating_sub(self.limits.message_space + headroom)
     }
 
+    /// Returns how many bytes the log may take before messages are refused for `diskSpaceWarningLevelRatio`.
+    pub fn room_below_watermark(&self, log: &CommitLog) -> u64 {
+        let at_watermark = self.available_at_watermark.load(Ordering::Relaxed);
+        log.space().available_bytes().saturating_sub(at_watermark)
+    }
+
     /// Returns whether offsets or metadata may be proposed.
     pub fn accepts_metadata(&self, log: &CommitLog) -> bool {
         self.limits.allow_metadata(log)

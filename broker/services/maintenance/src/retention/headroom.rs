@@ -9,7 +9,8 @@
 //! plus the working room of `packing.rs`. Sends and merges of the consume queue must leave the headroom free. An early
 //! copy (`Pressure::Early`) is due when sends are within a margin of the headroom. The margin is the gap between
 //! `diskSpaceCleanForciblyRatio` and `diskSpaceWarningLevelRatio`, from 1 % to 5 % (`MARGIN_PERCENT_MAX`) of the
-//! volume, and at least the size of the largest message or of a segment, whichever is smaller.
+//! volume, and at least the size of the largest message or of a segment, whichever is smaller. It is also due when the copies
+//! would come within half of that margin of `diskSpaceWarningLevelRatio`.
 //!
 //! No early copy is made if it would free too little (`is_worth_copying`), or if it does not fit any more. Sends must then
 //! reach `diskSpaceCleanForciblyRatio`, where the segments without a backlog are purged, so they leave only as much of the
@@ -177,7 +178,12 @@ impl Headroom {
         if !has_rolls || !retention.clean_forcibly {
             return Ok(outlook);
         }
-        let is_near = |headroom| node.disk.room_for_messages(log, headroom) < margin;
+        // Copies that pass `diskSpaceWarningLevelRatio` would stop the sends of all topics until their purge.
+        let below_warning = node.disk.room_below_watermark(log);
+        let is_near = |headroom| {
+            node.disk.room_for_messages(log, headroom) < margin
+                || below_warning < headroom + margin / 2
+        };
         // Sends go on until the next computation, so this test looks one more margin ahead.
         let most = headroom_upper_bound(node, &rolls);
         let may_matter = is_near(most + margin);
