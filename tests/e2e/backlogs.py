@@ -13,7 +13,7 @@ import cluster as e2e
 import configured
 import disks
 import remoting
-from delivery import SOON, VERSION, Client, command
+from delivery import SEND_BACK, SOON, VERSION, Client, command
 from retention_pressure import LARGE, send
 
 VOLUME_MIB = 64
@@ -131,6 +131,36 @@ def dead_letters(checks, broker, client):
     send(client, "Orders", b"next")
 
 
+def failing_groups(checks, _, client):
+    """Each of four groups would copy the backlog into its retries, which is more than the volume holds."""
+    offsets, sent = dict.fromkeys("ABCD", 0), VOLUMEFUL * 3 // 10
+    for group in offsets:
+        client.group(group)
+        client.commit(group, "Orders", 0)
+    client.send("Orders", *[LARGE] * sent)
+    for offset in range(sent):
+        for group in [group for group, own in offsets.items() if own == offset]:
+            address = client.pull(group, "Orders", offset)[0].physical_offset
+            if client.call(SEND_BACK, {"group": group, "offset": address, "delayLevel": 4})[0]["code"] == 0:
+                offsets[group] += 1
+                client.commit(group, "Orders", offsets[group])
+            time.sleep(PAUSE)
+    checks.check(min(offsets.values()) < sent, "retries that would fill the disk are refused", offsets)
+    send(client, "Busy", b"of another group")
+    rests = [count_from(client, "Orders", offset) == sent - offset for offset in offsets.values()]
+    checks.check(all(rests), "their messages stay in the topic", rests)
+
+    def consume_retries():
+        counts = {group: remoting.queue_bounds(client.node["address"], f"%RETRY%{group}", 0)[1] for group in offsets}
+        for group, count in counts.items():
+            client.commit(group, "Orders", sent)
+            client.commit(group, f"%RETRY%{group}", count)
+        return counts == offsets
+
+    e2e.await_that("all retries", 4 * SOON, consume_retries)
+    send(client, "Orders", b"next")
+
+
 def timers(checks, _, client):
     """With cleanFileForciblyEnable=false, so the delivered messages stay too."""
     client.commit("G", "Orders", 0)
@@ -184,7 +214,7 @@ def try_case(checks, case, broker):
 
 
 def run(checks):
-    cases = (stopped_group, unread_topic, dead_letters, timers, rare_matches, broadcast)
+    cases = (stopped_group, unread_topic, dead_letters, failing_groups, timers, rare_matches, broadcast)
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = []
         for case in cases:

@@ -78,12 +78,17 @@ impl BacklogTrouble {
     pub fn remedy(&self) -> String {
         let (group, topic) = (word_or(&self.group, "GROUP"), word_or(&self.topic, "TOPIC"));
         match self.kind {
-            BacklogKind::Unconsumed | BacklogKind::Retries => format!(
+            BacklogKind::Unconsumed => format!(
+                "start or repair its consumers, enlarge the disk, or give an abandoned group up with `raftmq group delete \
+                 {group}`, and purge the topic if no other group reads it"
+            ),
+            BacklogKind::Retries => format!(
                 "start or repair its consumers, enlarge the disk, or give an abandoned group up with `raftmq group delete {group}`"
             ),
             BacklogKind::Unclaimed => format!(
-                "start a consumer group, enlarge the disk, or let the oldest messages go with `raftmq topic update {topic} \
-                 --attribute retention.bytes=SIZE`"
+                "give a group the messages with `raftmq group reset GROUP {topic} --to earliest` and then start it, enlarge the \
+                 disk, or let messages go with `raftmq topic purge {topic}` or `raftmq topic update {topic} --attribute \
+                 retention.bytes=SIZE`"
             ),
             BacklogKind::DeadLetters => format!(
                 "enlarge the disk, or deal with them by `raftmq group redrive {group}` or `raftmq topic purge {topic}`"
@@ -164,6 +169,6 @@ mod tests {
             format!("a: {cause} will be refused in about 10 h")
         );
         assert!(found[0].is(Cause::TopicRefused) && found[1].is(Cause::UnreadAtRisk));
-        assert!(found[1].advice.ends_with("`raftmq group delete 'a|b'`"));
+        assert!(found[1].advice.contains("`raftmq group delete 'a|b'`"));
     }
 }

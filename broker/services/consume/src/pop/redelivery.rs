@@ -171,12 +171,17 @@ async fn retry_all(node: &Arc<Node>, waits: &PopWaits, due: Vec<DuePop>) -> (usi
     })
 }
 
-/// Reads one batch of records. Also returns the number of messages that cannot be read now, because that part
-/// of the log is damaged and under repair.
+/// Reads one batch of records. Also returns the number of messages that have to wait, because their group has too many
+/// retries, or because that part of the log is damaged and under repair.
 fn read_all(node: &Node, due: Vec<DuePop>) -> (Vec<Found>, usize) {
     let mut found = Vec::with_capacity(due.len());
     let (mut bytes, mut failed, mut last_error) = (0, 0, None);
     for due in due {
+        let PopQueue { group, topic, .. } = &*due.queue;
+        if node.backlogs.holds_back_retry(group, topic) {
+            failed += 1;
+            continue;
+        }
         match read(node, &due) {
             Ok(record) => {
                 bytes += record.as_ref().map_or(0, MessageRecord::encoded_bytes);

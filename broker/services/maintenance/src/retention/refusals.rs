@@ -11,7 +11,7 @@ use raftmq_node::{
 };
 use raftmq_produce::timers::Upcoming;
 use raftmq_remoting::name::{
-    DLQ_PREFIX, SCHEDULE_TOPIC, TIMER_TOPIC, is_dlq_topic, is_retry_topic,
+    DLQ_PREFIX, SCHEDULE_TOPIC, TIMER_TOPIC, is_dlq_topic, is_retry_topic, retry_topic,
 };
 use raftmq_replica::{lag, machine::Machine};
 use raftmq_store::StoreError;
@@ -149,6 +149,10 @@ fn feeding(machine: &Machine, trouble: &BacklogTrouble) -> Vec<String> {
     };
     // Only consumers send there.
     topics.retain(|topic| !is_retry_topic(topic) && !is_dlq_topic(topic));
+    // Each failing group copies a topic's backlog into its retries. Together they would leave no room to deliver those.
+    if trouble.kind == BacklogKind::Retries {
+        topics.push(retry_topic(&trouble.group));
+    }
     topics
 }
 

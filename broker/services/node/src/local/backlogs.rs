@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use arc_swap::ArcSwap;
+use raftmq_remoting::name::{is_retry_topic, retry_topic};
 use raftmq_telemetry::health::BacklogTrouble;
 
 /// The leader's judgement of the backlogs that fill the disks.
@@ -11,7 +12,7 @@ pub struct Outlook {
     /// The most urgent first.
     pub troubles: Vec<BacklogTrouble>,
     /// The topics that take no sends, each with the reason. Delayed and transactional sends are listed under the system
-    /// topics in which they wait.
+    /// topics in which they wait, and the first retries of a group under its retry topic.
     pub refused: BTreeMap<String, BacklogTrouble>,
 }
 
@@ -29,6 +30,13 @@ impl Backlogs {
     /// Returns why sends to a topic are refused, if they are.
     pub fn refusal(&self, topic: &str) -> Option<BacklogTrouble> {
         self.outlook.load().refused.get(topic).cloned()
+    }
+
+    /// Whether a message of a topic that a group has failed must wait where it is, because the group has all the retries that
+    /// it may have. A retry that fails again takes no further space for long.
+    pub fn holds_back_retry(&self, group: &str, topic: &str) -> bool {
+        let refused = &self.outlook.load().refused;
+        !refused.is_empty() && !is_retry_topic(topic) && refused.contains_key(&retry_topic(group))
     }
 
     pub fn troubles(&self) -> Vec<BacklogTrouble> {

@@ -95,10 +95,13 @@ pub(super) fn check_backlog(
     topic: &str,
     detour: Option<&str>,
 ) -> Result<(), Error> {
-    if !node.findings.has(Finding::TopicsRefused) || is_of_consumers(topic) {
+    if !node.findings.has(Finding::TopicsRefused) {
         return Ok(());
     }
-    let mut topics = [topic].into_iter().chain(detour);
+    // A retry is charged to its group, not to the delayed messages among which it waits.
+    let mut topics = [topic]
+        .into_iter()
+        .chain(detour.filter(|_| !is_of_consumers(topic)));
     let Some(mut trouble) = topics.find_map(|topic| node.backlogs.refusal(topic)) else {
         return Ok(());
     };

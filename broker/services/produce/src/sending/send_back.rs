@@ -59,7 +59,9 @@ impl ProduceService {
         };
         let to_read = Permission::topic(Action::Subscribe, guard);
         request.caller().require(to_read)?;
-        if !node.accepts_progress(message.body.len()) {
+        let is_held = request.redelivery != Redelivery::Never
+            && node.backlogs.holds_back_retry(group_name, &message.topic);
+        if is_held || !node.accepts_progress(message.body.len()) {
             // RocketMQ's wording when its store refuses a message; the consumer keeps it.
             return Err(Error::new(
                 Cause::NoRoomForMessages,
