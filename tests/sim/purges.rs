@@ -7,11 +7,14 @@
 //! - P2: the sender of a snapshot has every needed message, unless that was not needed when the sender purged it.
 //!
 //! A message is needed if it has not expired, is not below a committed floor, and is owed by both the member's state and
-//! the committed one. The rules hold from feature level 12 on. Lives that use this check have no pops and no transactions.
+//! the committed one. The rules hold from feature level 12 on. Lives that use this check have no pops. A half message is
+//! needed until it is decided or given up.
 
 use std::collections::BTreeMap;
 
-use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
+use raftmq_remoting::name::{
+    SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC,
+};
 use raftmq_state::retention::Retention;
 use raftmq_state::{EntryPosition, Output, State, TimerPlace};
 use raftmq_store::EntryKind;
@@ -178,10 +181,13 @@ impl Purges {
         for topic in committed.topics.iter() {
             let name = topic.config.topic_name.as_str();
             let life_ms = Retention::of(&topic.config.attributes).time_ms;
-            let is_needed = |message: &&Message| {
+            let is_needed = |&(offset, message): &(u64, &Message)| {
                 let age_ms = ledger.now_ms - message.at_ms + CLOCK_LEEWAY_MS;
                 life_ms.is_none_or(|life_ms| age_ms < life_ms)
                     && (name != TIMER_TOPIC || message.place > committed.timers.delivered())
+                    && name != TRANSACTION_CHECK_MAX_TOPIC
+                    && (name != TRANSACTION_HALF_TOPIC
+                        || committed.half_messages.get(offset).is_some())
             };
             for (queue_id, queue) in (0..).zip(&topic.queues) {
                 let owed = [committed, &member.state.0].map(|one| first_owed(one, name, queue_id));
@@ -194,8 +200,10 @@ impl Purges {
                     owed
                 };
                 *released = owed.max(*released);
-                let needed = messages.skip(first as usize).filter(is_needed);
-                let lost = needed.filter(|one| gone.contains(&one.location)).count();
+                let needed = (0..).zip(messages).skip(first as usize).filter(is_needed);
+                let lost = needed
+                    .filter(|(_, one)| gone.contains(&one.location))
+                    .count();
                 if lost > 0 {
                     self.problems.push(format!(
                         "{rule} n{} lacks {lost} needed messages of {name} at {} ms",
