@@ -68,7 +68,7 @@ def test_more_queues_wait_for_the_backlog_of_a_fifo_topic(cluster, client, grpc_
     assert cluster.queues("Accounts") == "a:1"
 
 
-def test_a_group_that_consumes_dead_letters_has_its_own_attempts(client):
+def test_a_group_that_consumes_dead_letters_has_its_own_attempts(client, grpc_client):
     client.topic("Orders")
     client.group("handler")
     client.send("Orders", b"poison", reconsumeTimes=16)
@@ -77,6 +77,9 @@ def test_a_group_that_consumes_dead_letters_has_its_own_attempts(client):
     client.send_back("handler", client.pull("handler", "%DLQ%billing")[0])
     (retry,) = gather(1, lambda: client.pull("handler", "%RETRY%handler"))
     assert retry.properties["RETRY_TOPIC"] == "%DLQ%billing"
+    e2e.await_that("the route", SOON, lambda: messaging.code(grpc_client.route("%DLQ%billing")) == "OK")
+    (received,) = grpc_client.receive("reviewer", "%DLQ%billing").messages
+    assert received.system_properties.delivery_attempt == 1
 
 
 def test_a_timer_message_that_is_sent_again_waits_for_its_new_delay(client):

@@ -45,6 +45,7 @@ def test_skipped_messages_are_lag_and_come_by_themselves_after_a_failover():
             old.commit("g", "T", 5)
             old.await_lag("g", 2)
             assert cluster.result("topic purge T")[0]["losses"] == [{"group": "g", "messages": 2}]
+            assert "skipped: 2 for group g" in cluster.run("group reset g T --to latest").stderr
             assert new.retries() == ""
             leader = brokers.await_leader()
             brokers.kill(leader)
@@ -86,12 +87,13 @@ def test_the_base_gets_the_marked_messages_that_its_canary_does_not_read(cluster
 def test_a_lane_stays_open_until_its_base_reads_all_that_the_canary_does(cluster):
     brokers = prepare(cluster)
     cluster.run(OPEN)
-    with Member(brokers, "gray", "A || B"):
-        with Member(brokers, "g", "A"):
-            for line in ["lane close gray", "group update g --attribute lane.gray"]:
-                assert "Release the base first" in cluster.run(line, 1).stderr
-        with Member(brokers, "g", "A || B"):
-            cluster.run("lane close gray")
+    with Member(brokers, "gray", "A || B"), Member(brokers, "g", "A"):
+        for line in ["lane close gray", "group update g --attribute lane.gray"]:
+            assert "Release the base first" in cluster.run(line, 1).stderr
+    e2e.await_that("the canary to leave", SOON, lambda: not cluster.result("group show gray")["members"])
+    assert "Release the base first" in cluster.run("lane close gray", 1).stderr
+    with Member(brokers, "g", "A || B"):
+        cluster.run("lane close gray")
 
 
 def test_a_lane_is_not_rolled_back_to_pull_consumers(cluster):
@@ -108,7 +110,7 @@ def test_a_lane_pauses_and_pops_with_its_base(cluster):
     cluster.run(OPEN)
     cluster.run("group mode g T pop")
     with Member(brokers, "gray", "*") as canary:
-        asked = {"topic": "T", "consumerGroup": "gray", "clientId": "canary", "messageModel": "CLUSTERING"}
+        asked = {"topic": "T", "consumerGroup": "gray", "clientId": f"member{id(canary)}", "messageModel": "CLUSTERING"}
         assert b'"POP"' in canary.ok(QUERY_ASSIGNMENT, {}, json.dumps(asked | {"strategyName": "AVG"}).encode())[1]
         canary.send_tags("A", env="gray")
         assert "gray pauses" in cluster.run("group update g --enabled false").stderr

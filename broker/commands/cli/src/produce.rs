@@ -227,7 +227,11 @@ impl ProduceArgs {
             body: body.into(),
             ..like.clone()
         };
-        let sent = SentMessage::new(&self.topic, producer.send(&outgoing).await?);
+        let sent = producer.send(&outgoing).await?;
+        if let Some(warning) = &sent.warning {
+            note(&format!("warning: {warning}"));
+        }
+        let sent = SentMessage::new(&self.topic, sent);
         let text = || sent.line().into_bytes();
         self.connect.output.print_next(|| &sent, text)
     }

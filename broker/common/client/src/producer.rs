@@ -97,6 +97,8 @@ pub struct Sent {
     pub queue_id: u32,
     /// Queue offset. That of a delayed message is its offset in the queue where it waits.
     pub queue_offset: u64,
+    /// Why it has fewer copies than the broker is set to make, if it has.
+    pub warning: Option<String>,
 }
 
 /// Sends messages to one topic.
@@ -236,6 +238,8 @@ impl Producer {
             broker_name: place.broker_name,
             queue_id: u32::try_from(queue_id).unwrap_or(u32::MAX),
             queue_offset: answered.number("queueOffset")?,
+            warning: (answered.code() != ResponseCode::SUCCESS)
+                .then(|| answered.refusal().to_string()),
         })
     }
 

@@ -99,10 +99,7 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
             .with_ext("otherBrokerNames", names.join(" "))
             .with_ext("refusingBrokerNames", refusing.join(" "))
             .with_ext("paused", monitoring.is_paused(group))
-            .with_ext(
-                "sharesTopics",
-                broker.node.machine.state().shares_topics(group),
-            );
+            .with_ext("sharesTopics", monitoring.is_lag_estimated(group));
     }
     let offsets = &broker.services.offsets;
     if let Some(count) = wanted("topic").and_then(|topic| offsets.discarded_by_skip(group, topic)) {
@@ -110,6 +107,11 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
         response = response
             .with_ext("popped", count.popped)
             .with_ext("popRetries", count.retries);
+    }
+    let skipped = wanted("topic").map_or(0, |topic| monitoring.owed_skips(group, topic));
+    if skipped > 0 {
+        // Not part of RocketMQ's protocol.
+        response = response.with_ext("skipped", skipped);
     }
     Ok(match delayed_retries {
         0 => response,

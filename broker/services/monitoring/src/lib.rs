@@ -29,6 +29,7 @@ use raftmq_node::{
     stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
 };
 use raftmq_produce::timers::Upcoming;
+use raftmq_state::skipped::Skipped;
 use tokio::{sync::Semaphore, time::sleep};
 
 pub use self::{
@@ -115,6 +116,21 @@ impl MonitoringService {
     /// Whether a consumer group exists, and may not consume.
     pub fn is_paused(&self, group: &str) -> bool {
         group_watch::is_paused(&self.node, group)
+    }
+
+    /// Whether the lag of a consumer group is an upper bound, because it is a lane or has some.
+    pub fn is_lag_estimated(&self, group: &str) -> bool {
+        self.node.machine.state().shares_topics(group)
+    }
+
+    /// Counts the skipped messages of a topic that a consumer group is owed.
+    pub fn owed_skips(&self, group: &str, topic: &str) -> u64 {
+        let state = self.node.machine.state();
+        let records = state.skipped.of(group, topic).map(|(_, one)| one);
+        records
+            .filter(|one| one.is_wanted)
+            .map(Skipped::messages)
+            .sum()
     }
 
     /// Returns the background tasks.

@@ -310,6 +310,8 @@ pub(crate) struct Progress {
     pub(crate) delayed_retries: i64,
     /// The popped messages and their retries that a reset to the end of the topic discards, if one topic was asked for.
     pub(crate) unfinished: u64,
+    /// How many messages behind its offsets in the topic the group is still owed, because a member has skipped them.
+    pub(crate) skipped: u64,
     is_paused: bool,
     shares_topics: bool,
 }
@@ -341,6 +343,7 @@ pub(crate) async fn ask_progress(
         is_paused: fields.text("paused") == "true",
         shares_topics: fields.text("sharesTopics") == "true",
         delayed_retries: count("delayedRetries"),
+        skipped: count("skipped").unsigned_abs(),
         unfinished: (count("popped") + count("popRetries")).unsigned_abs(),
     })
 }
@@ -373,6 +376,7 @@ mod tests {
         });
         assert_eq!((lag.lag, lag.queues[1].lag), (6, 0));
         lag.missing_brokers.insert("b".to_owned());
+        lag.estimated = true;
         assert_documented("`group lag`", &lag);
         assert_documented("`group lag`, each of `queues`", &lag.queues[0]);
         assert_eq!(lag.cells()[2..], ["6".to_owned(), "1.5".to_owned()]);

@@ -261,7 +261,7 @@ async fn warn_of_skipped(
         };
         if discards {
             discarded += progress.unfinished;
-            *skipped.entry(topic).or_default() += progress.unfinished;
+            *skipped.entry(topic).or_default() += progress.unfinished + progress.skipped;
         }
         let rows = progress.stats.offset_table.into_iter();
         for (queue, offsets) in rows.filter(|(queue, _)| queue.topic == topic) {

@@ -122,7 +122,7 @@ pub(super) async fn run(args: &RemoveArgs) -> Result<(), CliError> {
     for (broker, list) in &found.done {
         if let Some(obstacle) = list.lanes.iter().find_map(|one| one.obstacle.as_ref()) {
             return Err(CliError::Failed(format!(
-                "nothing was changed, because at {broker} {obstacle}"
+                "nothing was changed, because under the broker name {broker}, {obstacle}"
             )));
         }
     }

@@ -163,6 +163,7 @@ async fn redrive(
         message_id,
         queue_id,
         queue_offset,
+        warning: None,
     }))
 }
 

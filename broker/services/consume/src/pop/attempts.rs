@@ -15,8 +15,9 @@ use super::PoppedQueue;
 
 /// Group attribute: with `true`, the group's gRPC consumers get the messages of FIFO topics in any order.
 pub const IGNORES_FIFO: &str = "fifo.ignore";
-/// The retries after which Java's push consumer by default acknowledges a popped message that fails again.
-const JAVA_RETRIES: i32 = 16;
+/// Most retries that a remoting pop shows. From 16 on, Java's push consumer by default acknowledges a message that fails,
+/// which then becomes no dead letter.
+pub(super) const SHOWN_RETRIES_MAX: i32 = 15;
 
 /// Whether a group that is not set to consume in order gets the messages of a topic in order all the same.
 pub fn is_ordered_by_topic(group: &SubscriptionGroupConfig, topic: &TopicConfig) -> bool {
@@ -24,14 +25,13 @@ pub fn is_ordered_by_topic(group: &SubscriptionGroupConfig, topic: &TopicConfig)
     topic.is_fifo() && !opts_out
 }
 
-/// Shows fewer than [`JAVA_RETRIES`] in records for a remoting pop. Its consumer then leaves a message that has failed for the
-/// last time to the broker, which makes it a dead letter.
-pub(super) fn below_last_attempt(records: Bytes) -> Bytes {
+/// Returns the records with no more than `most` retries each.
+pub(super) fn with_retries_up_to(records: Bytes, most: i32) -> Bytes {
     let (mut patched, mut at) = (None, 0);
     for view in views(&records).flatten() {
-        if view.reconsume_times() >= JAVA_RETRIES {
+        if view.reconsume_times() > most {
             let patched = patched.get_or_insert_with(|| BytesMut::from(&records[..]));
-            patch_reconsume_times(&mut patched[at..], JAVA_RETRIES - 1);
+            patch_reconsume_times(&mut patched[at..], most);
         }
         at += view.record().len();
     }

@@ -32,7 +32,7 @@ use tokio::{
 use super::{
     PopParts, PopService, Popped, PoppedQueue,
     ahead::begin_again,
-    attempts::below_last_attempt,
+    attempts::{SHOWN_RETRIES_MAX, with_retries_up_to},
     checks::{Pop, check_readable},
     other_tags::begins_with_other_tags,
     repeat,
@@ -486,10 +486,11 @@ pub(super) fn deliver(
         if queue.source != PopSource::Topic {
             queue.records = popped.restored(&node.config().broker_name, &queue, topic);
         }
-        if pop.tag_check == TagCheck::ByClient
-            && (queue.source != PopSource::Topic || name::is_dlq_topic(topic))
-        {
-            queue.records = below_last_attempt(queue.records);
+        if queue.source == PopSource::Topic && name::is_dlq_topic(topic) {
+            // The attempts of the group that gave them up do not count for this one.
+            queue.records = with_retries_up_to(queue.records, 0);
+        } else if queue.source != PopSource::Topic && pop.tag_check == TagCheck::ByClient {
+            queue.records = with_retries_up_to(queue.records, SHOWN_RETRIES_MAX);
         }
         popped.queues.push(queue);
     }

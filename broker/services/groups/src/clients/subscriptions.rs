@@ -59,35 +59,38 @@ pub(crate) fn all_stored(state: &State, group: &str) -> Vec<TopicFilter> {
     all.map(shown).collect()
 }
 
-/// Returns a topic and a filter with which a connected member of a lane may get messages that its base would pass.
+/// Returns a topic and a filter with which the canary of a lane may get messages that its base would pass. A group that is
+/// stopped counts with its filter in the log.
 pub fn beyond_base(
     node: &Node,
     sessions: &Sessions,
     (base, lane): (&str, &str),
 ) -> Option<(String, String)> {
-    sessions
-        .clustering_topics(lane)
-        .into_iter()
-        .find_map(|topic| {
-            let filters = |group| {
-                sessions
-                    .subscribers(group, &topic, Asker::Unknown)
-                    .clustering
-            };
-            let (of_lane, mut of_base) = (filters(lane), filters(base).to_vec());
-            let state = node.machine.state();
-            state.lanes.span(lane, &topic)?;
-            if of_base.is_empty() {
-                of_base.extend(stored(&state, base, &topic).as_ref().map(Subscription::new));
+    let mut topics = sessions.clustering_topics(lane);
+    if topics.is_empty() {
+        let known = all_stored(&node.machine.state(), lane);
+        topics.extend(known.into_iter().map(|one| one.topic));
+    }
+    topics.into_iter().find_map(|topic| {
+        let filters = |group| {
+            let members = sessions.subscribers(group, &topic, Asker::Unknown);
+            let mut filters = members.clustering.to_vec();
+            if filters.is_empty() {
+                let known = stored(&node.machine.state(), group, &topic);
+                filters.extend(known.as_ref().map(Subscription::new));
             }
-            // A base that has consumed the topic with an unknown filter is stopped, or behind a proxy.
-            if of_base.is_empty() && state.has_started(base, &topic) {
-                return None;
-            }
-            let wider =
-                (of_lane.iter()).find(|own| !of_base.iter().any(|other| other.covers(own)))?;
-            Some((topic.clone(), wider.label()))
-        })
+            filters
+        };
+        let (of_lane, of_base) = (filters(lane), filters(base));
+        let state = node.machine.state();
+        state.lanes.span(lane, &topic)?;
+        // A base that has consumed the topic with an unknown filter is stopped, or behind a proxy.
+        if of_base.is_empty() && state.has_started(base, &topic) {
+            return None;
+        }
+        let wider = (of_lane.iter()).find(|own| !of_base.iter().any(|other| other.covers(own)))?;
+        Some((topic.clone(), wider.label()))
+    })
 }
 
 /// Returns the topics with stored subscriptions that all belong to groups that broadcast.

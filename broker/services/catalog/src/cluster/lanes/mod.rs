@@ -125,7 +125,7 @@ impl CatalogService {
         }
     }
 
-    /// Fails if the base would pass messages that the running canary of an open lane gets until now.
+    /// Fails if the base would pass messages that the canary of an open lane gets until now.
     pub(crate) async fn check_closing(&self, lane: &str) -> Result<(), Error> {
         let record = self.node.machine.state().lanes.get(lane).cloned();
         let Some(Lane { base, .. }) = record.filter(|one| one.closed.is_none()) else {
