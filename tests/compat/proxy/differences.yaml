@@ -136,3 +136,7 @@
     UpdateOffset: NOT_IMPLEMENTED
     GetOffset: NOT_IMPLEMENTED
     QueryOffset: NOT_IMPLEMENTED
+
+- reason: A group that consumes dead letters has its own attempts, and clients choose the delay of a retry by this number.
+  fifo:
+    dead.system_properties.delivery_attempt: 1
