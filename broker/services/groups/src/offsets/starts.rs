@@ -171,13 +171,11 @@ impl Starts {
         if let Some(first) = self.first_of_lane(group, topic, queue).await? {
             return Ok((Some(first), None));
         }
-        let (own, adopted_ms) = {
+        let (started, named, adopted_ms) = {
             let state = node.machine.state();
             let adopted = state.claims.adopted(group, topic);
-            let own = state
-                .start_of(group, topic)
-                .or(state.named.get(group, topic));
-            (own, adopted.map(|one| one.time_ms))
+            let (started, named) = (state.start_of(group, topic), state.named.get(group, topic));
+            (started, named, adopted.map(|one| one.time_ms))
         };
         let remote_ms = match adopted_ms {
             None if has_shared_start(group, topic) => self.ask_all(group, topic).await.start_ms,
@@ -185,7 +183,10 @@ impl Starts {
         };
         let (now_ms, branch) = (node.clock.now_ms(), node.branch().await?);
         let restore = branch.and_then(|at| Restore::of(&at.formation, at.physical, at.since_ms));
-        let backlog = Backlog::of(group, own, remote_ms, restore, now_ms);
+        let backlog = Backlog::of(group, started.or(named), remote_ms, restore, now_ms);
+        // A group that has only named the topic here is still new, and goes back for any earlier start of another name.
+        let is_new = named.is_some() && started.is_none() && remote_ms.is_none();
+        let start_ms = backlog.start_ms.filter(|_| !is_new);
         let reader = Arc::clone(node);
         let find = move || -> Result<Option<u64>, Error> {
             let first_from = |address| lag::first_from(&reader.machine, queue, address);
@@ -195,7 +196,7 @@ impl Starts {
                 backlog.since_ms.map(first_since).transpose()?,
             ]))
         };
-        Ok((node.cold_reads.run(find).await??, backlog.start_ms))
+        Ok((node.cold_reads.run(find).await??, start_ms))
     }
 
     /// Returns the first offset after the opening, if the group is a lane. Its starts under other broker names do not
