@@ -165,8 +165,9 @@ def test_the_last_release_restores_what_is_from_before_the_upgrade_after_merges_
     small[2].unlink()
     small[4].write_bytes(small[4].read_bytes()[:-1])
 
-    del original.binary_of, original.settings["raftFeatureLevelMax"]
-    original.settings |= archived.SETTINGS
+    del original.binary_of
+    # The level that compresses, which is also the highest of the last release.
+    original.settings |= archived.SETTINGS | {"raftFeatureLevelMax": 21}
     original.start()
     e2e.await_that("the new level", TIMEOUT, lambda: original.status("n1")["featureLevel"] >= 21)
     e2e.await_that("the repair", TIMEOUT, lambda: run("backup", "verify", "-c", original.conf).returncode == 0)
