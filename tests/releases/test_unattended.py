@@ -68,6 +68,9 @@ def test_nothing_is_missing_when_a_tag_is_added_and_dropped(client, is_ordered, 
         def await_all(sent):
             e2e.await_that("all messages", ARRIVAL, lambda: sent <= set(app.got()))
 
+        def await_commits():
+            e2e.await_that("the end of the lag", ARRIVAL, lambda: app.ask("group", "lag", app.name)["lag"] == 0)
+
         app.start(host, "first", "paid")
         await_all(sent := app.send("paid"))
         app.start(host, "second", "paid || refunded")
@@ -80,6 +83,8 @@ def test_nothing_is_missing_when_a_tag_is_added_and_dropped(client, is_ordered, 
         app.stop("first")
         await_all(sent | refunds)
         assert not refunds & set(app.got("first"))
+        # A retry that is not committed would come again, to whichever instance takes its queue.
+        await_commits()
 
         app.start(host, "third", "paid")
         app.await_members(2)
@@ -88,7 +93,7 @@ def test_nothing_is_missing_when_a_tag_is_added_and_dropped(client, is_ordered, 
         fail_over(app)
         app.stop("second")
         await_all(sent | app.send("paid", 20))
-        e2e.await_that("the end of the lag", ARRIVAL, lambda: app.ask("group", "lag", app.name)["lag"] == 0)
+        await_commits()
         assert not refunds & set(app.got("third"))
         got = app.got()
         print(f"NOTE {client}, {is_ordered=}: {len(set(got))} messages, {len(got) - len(set(got))} duplicates")
