@@ -9,8 +9,11 @@
 //! plus the working room of `packing.rs`. Sends and merges of the consume queue must leave the headroom free. An early
 //! copy (`Pressure::Early`) is due when sends are within a margin of the headroom. The margin is the gap between
 //! `diskSpaceCleanForciblyRatio` and `diskSpaceWarningLevelRatio`, from 1 % to 5 % (`MARGIN_PERCENT_MAX`) of the
-//! volume, and at least the size of the largest message or of a segment, whichever is smaller. It is also due when the copies
-//! would come within half of that margin of `diskSpaceWarningLevelRatio`.
+//! volume, and at least the size of the largest message or of a segment, whichever is smaller.
+//!
+//! Sends go on during the copies, and a run of segments that hold only backlog frees nothing for them. So an early copy is
+//! also due when the copies and those sends would come within half of the margin of `diskSpaceWarningLevelRatio`. It allows
+//! for one byte sent for each ten that are copied, which is the worst ratio at which anything is copied at all.
 //!
 //! No early copy is made if it would free too little (`is_worth_copying`), or if it does not fit any more. Sends must then
 //! reach `diskSpaceCleanForciblyRatio`, where the segments without a backlog are purged, so they leave only as much of the
@@ -178,15 +181,15 @@ impl Headroom {
         if !has_rolls || !retention.clean_forcibly {
             return Ok(outlook);
         }
-        // Copies that pass `diskSpaceWarningLevelRatio` would stop the sends of all topics until their purge.
+        let is_near = |headroom| node.disk.room_for_messages(log, headroom) < margin;
+        // Passing `diskSpaceWarningLevelRatio` would stop the sends of all topics.
         let below_warning = node.disk.room_below_watermark(log);
-        let is_near = |headroom| {
-            node.disk.room_for_messages(log, headroom) < margin
-                || below_warning < headroom + margin / 2
-        };
+        let would_stop_sends = |growth| below_warning < growth + margin / 2;
+        let log_bytes = log.max_physical().saturating_sub(log.min_physical());
         // Sends go on until the next computation, so this test looks one more margin ahead.
         let most = headroom_upper_bound(node, &rolls);
-        let may_matter = is_near(most + margin);
+        let may_matter =
+            is_near(most + margin) || would_stop_sends(most + sent_during(log_bytes) + margin);
         let above_watermark = room_above_watermark(node)?;
         // A fast producer may get further, and then stops at this bound.
         outlook.headroom = most.min(above_watermark);
@@ -195,21 +198,29 @@ impl Headroom {
         }
         let planner = Planner::new(expiry, &self.timers)?;
         let peak = peak(&planner, &rolls)?;
-        let needed = peak + working_room(log);
-        outlook.headroom = if peak > 0 {
+        let needed = peak.copies + working_room(log);
+        outlook.headroom = if peak.copies > 0 {
             needed.min(above_watermark)
         } else {
             0
         };
-        if peak == 0 || !is_worth_copying(&planner, &planner.backlogs()?, margin)? {
+        if peak.copies == 0 {
             return Ok(outlook);
         }
+        let backlogs = planner.backlogs()?;
+        if !is_worth_copying(&planner, &backlogs, margin)? {
+            return Ok(outlook);
+        }
+        // A log that is nearly all backlog would be copied for ever.
+        let spares_sends = would_stop_sends(peak.with_sends + working_room(log))
+            && backlogs.is_worth_copying(log_bytes);
         let is_purging = self.is_purging.load(Ordering::SeqCst);
         log.look_at_space()?;
         // The figure is an estimate, so a copy that has begun goes on until it fails.
         let fits = needed <= room(log) || self.is_due();
         if fits || is_purging {
-            (outlook.headroom, outlook.is_due) = (needed, fits && is_near(needed));
+            (outlook.headroom, outlook.is_due) =
+                (needed, fits && (is_near(needed) || spares_sends));
         }
         Ok(outlook)
     }
@@ -290,14 +301,28 @@ fn headroom_upper_bound(node: &Node, rolls: &[RollPoint]) -> u64 {
     longest.max().unwrap_or(0) + growth + working_room(log)
 }
 
-/// Returns by how much the copies are ahead of the purges at most. Unit: bytes.
-fn peak(planner: &Planner, rolls: &[RollPoint]) -> Result<u64, StoreError> {
-    let mut peak = 0;
+/// By how much the log grows at most during the coming purges. Unit: bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Peak {
+    copies: u64,
+    /// With the sends that arrive meanwhile.
+    with_sends: u64,
+}
+
+/// Returns how much may be sent while this much is copied. Unit: bytes.
+fn sent_during(copied: u64) -> u64 {
+    copied / 100 * (100 - COPIED_PERCENT_MAX)
+}
+
+fn peak(planner: &Planner, rolls: &[RollPoint]) -> Result<Peak, StoreError> {
+    let mut peak = Peak::default();
     for (from, to) in sampled(planner.node.machine.log().min_physical(), rolls) {
         let moves = planner.moves(to.physical_offset, Protection::Backlog)?;
         let messages = moves.iter().map(|one| one.offsets.end - one.offsets.start);
         let copied = planner.packed_bytes(&moves)? + messages.sum::<u64>() * INDEX_BYTES;
-        peak = peak.max(copied.saturating_sub(planner.log_bytes(from)));
+        let growth = |written: u64| written.saturating_sub(planner.log_bytes(from));
+        peak.copies = peak.copies.max(growth(copied));
+        peak.with_sends = peak.with_sends.max(growth(copied + sent_during(copied)));
     }
     Ok(peak)
 }
