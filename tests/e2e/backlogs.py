@@ -186,7 +186,7 @@ def overflow(client, announce):
     return remoting.queue_bounds(client.node["address"], "Orders", 0)
 
 
-def rare_matches(checks, _, client):
+def rare_matches(checks, broker, client):
     """As a lite pull consumer, which commits only after a match."""
     client.commit("G", "Orders", 0)
     first, end = overflow(client, lambda: subscribe(client, "G", "rare"))
@@ -194,6 +194,9 @@ def rare_matches(checks, _, client):
     send(client, "Orders", b"match", {"TAGS": "rare"})
     busy_neighbour(client)
     checks.check(count_from(client, "Orders", end) == 1, "what it selects stays")
+    client.pull("G", "Orders", 0)
+    lost = broker.metric("n1", "raftmq_messages_skipped_total")
+    checks.check(lost == 0, "what it does not select is no loss", lost)
 
 
 def broadcast(checks, _, client):

@@ -39,6 +39,13 @@ impl Backlogs {
         !refused.is_empty() && !is_retry_topic(topic) && refused.contains_key(&retry_topic(group))
     }
 
+    /// Returns the first offset of a queue, from this one on, that the filters of a group may select.
+    pub fn first_wanted(&self, group: &str, queue: u32, from: u64) -> u64 {
+        let all = self.passed.load();
+        let passed = all.get(&(group.to_owned(), queue));
+        (passed.filter(|offsets| offsets.contains(&from))).map_or(from, |offsets| offsets.end)
+    }
+
     pub fn troubles(&self) -> Vec<BacklogTrouble> {
         self.outlook.load().troubles.clone()
     }

@@ -179,7 +179,11 @@ impl Node {
             self.loss(group, topic).unwrap_or_default(),
             self.clock.now_ms(),
         );
-        let messages: u64 = gaps.iter().map(|gap| loss.add(*gap, now_ms)).sum();
+        let wanted = gaps.iter().map(|gap| Gap {
+            from: self.backlogs.first_wanted(group, gap.queue, gap.from),
+            ..*gap
+        });
+        let messages: u64 = wanted.map(|gap| loss.add(gap, now_ms)).sum();
         if messages == 0 {
             return;
         }
