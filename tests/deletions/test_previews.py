@@ -91,6 +91,29 @@ def test_surplus_queues_stay_readable_until_they_are_consumed(cluster, topic, wa
     assert (shrink(), queues(cluster, topic)) == (False, {(2, 2)})
 
 
+def test_the_broker_keeps_surplus_queues_readable_for_the_request_of_mqadmin(cluster, topic):
+    def shrink():
+        for name in "ab":
+            with Client(cluster[name]) as client:
+                client.topic(topic, 2)
+        return queues(cluster, topic)
+
+    assert shrink() == {(4, 2)}
+    assert cluster.run(f"consume {topic} -g audit").stdout.split() == [BODY] * 8
+    assert shrink() == {(3, 2)}
+    assert cluster.run(f"consume {topic} -g billing").stdout.split() == [BODY] * 6
+    assert shrink() == {(2, 2)}
+
+
+def test_an_explicit_number_hides_queues_without_a_catalog_too(cluster):
+    """The topics of retries are in no catalog."""
+    cluster.run("topic create %RETRY%audit -q 2 --broker a")
+    with Client(cluster["a"]) as client:
+        client.send("%RETRY%audit", b"waits", queueId=1)
+    cluster.run("topic update %RETRY%audit --read-queues 1 --broker a")
+    assert cluster.config("a", "%RETRY%audit")["readQueueNums"] == 1
+
+
 def test_surplus_queues_wait_for_the_first_group(cluster):
     cluster.run("topic create early -q 4")
     with Client(cluster["a"]) as client:

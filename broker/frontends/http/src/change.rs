@@ -33,6 +33,7 @@ impl MetadataChange {
             Self::PutTopic(config) => {
                 let put = PutTopics {
                     topics: vec![config.into()],
+                    may_hide: false,
                 };
                 service.put_topics(caller.authorize(put)?).await
             }

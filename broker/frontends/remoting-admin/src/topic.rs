@@ -10,6 +10,7 @@ use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
     ExtFields, RequestCode, ResponseCode,
     body::{self, TopicConfig, TopicList},
+    request::MAY_HIDE,
 };
 use serde::Deserialize;
 
@@ -67,7 +68,8 @@ pub(super) async fn update_list(broker: &Broker, request: &Request) -> Handled {
 }
 
 async fn put(broker: &Broker, request: &Request, topics: Vec<TopicChange>) -> Handled {
-    let put = request.authorize(PutTopics { topics })?;
+    let may_hide = request.command.ext_fields.optional_bool(MAY_HIDE)? == Some(true);
+    let put = request.authorize(PutTopics { topics, may_hide })?;
     broker.services.metadata.put_topics(put).await?;
     Ok(success(request))
 }

@@ -15,6 +15,9 @@ use crate::{
 /// Times in requests are signed.
 const TIME_MAX_MS: u64 = i64::MAX.cast_unsigned();
 
+/// The field of [`put_topic`] that lets fewer readable queues hide unconsumed messages. RocketMQ ignores it, and always does.
+pub const MAY_HIDE: &str = "raftmqMayHide";
+
 /// Creates or changes a topic. `attribute_changes` has the form `+set=value,-removed`; other attributes stay.
 #[must_use]
 pub fn put_topic(config: &TopicConfig, attribute_changes: &str) -> RemotingCommand {

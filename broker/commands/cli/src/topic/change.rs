@@ -452,7 +452,7 @@ pub(super) async fn create(args: &PutArgs) -> Result<(), CliError> {
         .filter(|name| !carried.missed.contains(name))
     {
         if !carried.members.contains(&broker) {
-            put(&mut context, &broker, &config).await?;
+            args.put(&mut context, &broker, &config).await?;
         }
         changes.push(TopicChange::of(broker, &config));
     }
@@ -617,12 +617,26 @@ impl PutArgs {
             let mut config = config_of(context, &broker, topic).await?;
             if !carried.members.contains(&broker) {
                 settings.apply(&mut config);
-                put(context, &broker, &config).await?;
+                self.put(context, &broker, &config).await?;
                 config = config_of(context, &broker, topic).await?;
             }
             configs.insert(broker, config);
         }
         Ok(configs)
+    }
+
+    /// Puts a topic at one broker name. That is the way for names outside of a catalog, and for topics that none shares.
+    async fn put(
+        &self,
+        context: &mut Context,
+        broker: &str,
+        config: &TopicConfig,
+    ) -> Result<(), CliError> {
+        let may_hide = self.settings.read_queues.is_some();
+        let request = put_topic(config).with_ext(request::MAY_HIDE, may_hide);
+        let answered = context.cluster.ask_leader(broker, &request).await?;
+        answered.success()?;
+        Ok(())
     }
 }
 
@@ -646,16 +660,6 @@ fn tell_changes(broker: &str, before: &TopicConfig, after: &TopicConfig) {
             "warning: consumers no longer see the messages in the other queues at {broker}, until the number is raised again"
         ));
     }
-}
-
-/// Puts a topic at one broker name. That is the way for names outside of a catalog, and for topics that none shares.
-async fn put(context: &mut Context, broker: &str, config: &TopicConfig) -> Result<(), CliError> {
-    let answered = context
-        .cluster
-        .ask_leader(broker, &put_topic(config))
-        .await?;
-    answered.success()?;
-    Ok(())
 }
 
 /// A topic that was deleted, or would be.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::try_join_all;
+use raftmq_maintenance::retention::queues_needed;
 use raftmq_node::{
     Node,
     access::{Action, Authorized, Operation, Permission},
@@ -53,6 +54,8 @@ impl From<TopicConfig> for TopicChange {
 #[derive(Debug)]
 pub struct PutTopics {
     pub topics: Vec<TopicChange>,
+    /// Whether fewer readable queues may hide unconsumed messages. Otherwise those queues stay readable.
+    pub may_hide: bool,
 }
 
 impl Operation for PutTopics {
@@ -89,14 +92,51 @@ impl Operation for ListTopics {
 impl MetadataService {
     /// Validates all topics before it changes the first, and then waits for the name servers.
     pub async fn put_topics(&self, request: Authorized<'_, PutTopics>) -> Result<(), Error> {
-        let (caller, topics) = (request.caller(), request.into_inner().topics.into_iter());
-        let configs = topics.map(|wanted| checked(&self.node, wanted));
+        let (caller, PutTopics { topics, may_hide }) = (request.caller(), request.into_inner());
+        let configs = topics.into_iter().map(|wanted| checked(&self.node, wanted));
         let mut configs = configs.collect::<Result<Vec<_>, _>>()?;
         for config in &mut configs {
             self.check_retries(caller, config)?;
             self.check_retention(caller, &config.topic_name, &mut config.attributes)
                 .await?;
         }
+        let mut shrunk = Vec::new();
+        for config in configs.iter_mut().filter(|_| !may_hide) {
+            let readable = (self.node).topic(&config.topic_name, |one| one.read_queue_nums);
+            if let Some(before) = readable.filter(|before| config.read_queue_nums < *before) {
+                self.keep_readable(config, before).await?;
+                shrunk.push((config.clone(), before));
+            }
+        }
+        self.store_topics(configs).await?;
+        // Producers use their old route for a while, so a message may have come in between.
+        for (mut config, before) in shrunk {
+            if self.keep_readable(&mut config, before).await? {
+                config.attributes.clear();
+                self.store_topics(vec![config]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Raises the readable queues, to `most` at most, until they hide no unconsumed message. Returns whether it has.
+    async fn keep_readable(&self, config: &mut TopicConfig, most: u32) -> Result<bool, Error> {
+        let topic = &config.topic_name;
+        let needed = queues_needed(&self.node, topic).await?.min(most);
+        let is_raised = needed > config.read_queue_nums;
+        if is_raised {
+            tracing::info!(
+                topic,
+                asked = config.read_queue_nums,
+                readable = needed,
+                "surplus queues stay readable, because they have unconsumed messages"
+            );
+            config.read_queue_nums = needed;
+        }
+        Ok(is_raised)
+    }
+
+    async fn store_topics(&self, configs: Vec<TopicConfig>) -> Result<(), Error> {
         let bypass = self.catalog.bypass().await;
         let is_shared =
             |config: &TopicConfig| bypass.is_none() && is_shared_topic(&config.topic_name);

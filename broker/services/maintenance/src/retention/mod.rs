@@ -73,7 +73,7 @@ use tokio::sync::Notify;
 pub(crate) use self::owed::unclaimed_topics;
 pub use self::{
     floors::{PurgeTopic, Purged},
-    usage::{GetUsage, Removal, is_stricter, losses_by, would_delete},
+    usage::{GetUsage, Removal, is_stricter, losses_by, queues_needed, would_delete},
 };
 use self::{headroom::Headroom, packing::Packer, relocation::Relocator};
 use crate::archive::ArchiveService;

@@ -134,10 +134,15 @@ impl StorageService {
         &self,
         request: Authorized<'_, GetUsage<'_>>,
     ) -> Result<u32, Error> {
-        let (node, topic) = (Arc::clone(&self.node), request.topic.to_owned());
-        let count = move || Readers::of(&node.machine, &topic).queues_needed();
-        Ok(self.node.cold_reads.run(count).await?)
+        queues_needed(&self.node, request.topic).await
     }
+}
+
+/// Like [`StorageService::read_queues_needed`], for the broker's own checks.
+pub async fn queues_needed(node: &Arc<Node>, topic: &str) -> Result<u32, Error> {
+    let (machine, topic) = (Arc::clone(&node.machine), topic.to_owned());
+    let count = move || Readers::of(&machine, &topic).queues_needed();
+    Ok(node.cold_reads.run(count).await?)
 }
 
 /// Each with its group, if it is one.
