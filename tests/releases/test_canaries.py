@@ -161,3 +161,19 @@ def test_no_message_is_missed_at_a_promotion_or_a_rollback(protocol, tmp_path):
         e2e.await_that("all messages", 2 * SOON, lambda: set(ledger.acknowledged) <= set(processed()))
         assert all(body.startswith("gray") for body in consumers.got("billing_gray"))
         print(f"NOTE {len(ledger.acknowledged)} acknowledged, {len(processed()) - len(set(processed()))} duplicates")
+
+
+def test_a_lane_is_not_closed_because_its_wider_grpc_canary_has_stopped(tmp_path):
+    with names.running("a") as cluster:
+        cluster.run("topic create Orders")
+        cluster.run("group create billing")
+        cluster.run(OPEN)
+        endpoints = cluster["a"].all_nodes["n1"]["grpcAddress"]
+        with sdks.running_driver("sdk52", tmp_path, endpoints=endpoints, timeout=20) as driver:
+            old = driver.consumer("push", "Orders", "billing", filter="paid")
+            driver.consumer("push", "Orders", "billing_gray", filter="paid || refunded").do("close")
+            e2e.await_that("the canary to leave", SOON, lambda: not cluster.result("group show billing_gray")["members"])
+            assert "Release the base first" in cluster.run("lane close billing_gray", 1).stderr
+            driver.consumer("push", "Orders", "billing", filter="paid || refunded")
+            old.do("close")
+            cluster.run("lane close billing_gray")

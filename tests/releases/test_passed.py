@@ -96,6 +96,18 @@ def test_a_lane_stays_open_until_its_base_reads_all_that_the_canary_does(cluster
         cluster.run("lane close gray")
 
 
+def test_a_lane_that_is_opened_again_has_forgotten_the_filter_of_its_last_canary(cluster):
+    brokers = prepare(cluster)
+    cluster.run(OPEN)
+    with Member(brokers, "g", "A"):
+        with Member(brokers, "gray", "A || B"):
+            cluster.run("lane remove gray --yes")
+        await_end(cluster)
+        e2e.await_that("the filter to go", SOON, lambda: "A || B" not in cluster.run("group show gray -o json").stdout)
+        cluster.run(OPEN)
+        cluster.run("lane close gray")
+
+
 def test_a_lane_is_not_rolled_back_to_pull_consumers(cluster):
     brokers = prepare(cluster)
     cluster.run(OPEN)

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::{
     ClientService, Heartbeat,
     session::{self, Client},
+    subscriptions,
 };
 use crate::offsets::naming::{self, Choice};
 
@@ -35,8 +36,13 @@ impl ClientService {
         };
         let group = consumer.group_name.as_str();
         let config = autocreate::find_or_create_group(&self.node, group).await?;
-        self.store(naming::of_heartbeat(&self.node, consumer, Choice::Lacking))
-            .await;
+        let mut changes = naming::of_heartbeat(&self.node, consumer, Choice::Lacking);
+        changes.extend(subscriptions::of_canary(
+            &self.node,
+            &self.sessions,
+            consumer,
+        ));
+        self.store(changes).await;
         let is_hidden = self
             .node
             .machine

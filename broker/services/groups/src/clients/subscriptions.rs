@@ -158,6 +158,36 @@ pub(super) fn changes(node: &Node, sessions: &Sessions, data: &HeartbeatData) ->
     commands
 }
 
+/// The same for a gRPC consumer, whose receives carry their filters. The log needs those only for a lane: it must not be
+/// closed before its base has them, also if the canary has stopped.
+pub(super) fn of_canary(node: &Node, sessions: &Sessions, consumer: &ConsumerData) -> Vec<Command> {
+    let mut data = HeartbeatData::default();
+    if (node.machine.state().lanes.get(&consumer.group_name)).is_some() {
+        let mut consumer = consumer.clone();
+        // Their versions are the present time, and each would cost a log entry.
+        for one in &mut consumer.subscription_data_set {
+            one.sub_version = 0;
+        }
+        data.consumer_data_set.push(consumer);
+    }
+    changes(node, sessions, &data)
+}
+
+/// Returns the commands that remove the filters of ended lanes without a canary. The next canary has its own.
+pub fn of_ended_lanes(node: &Node, sessions: &Sessions) -> Vec<Command> {
+    let mut stored = Vec::new();
+    {
+        let state = node.machine.state();
+        let ended = state.lanes.declared();
+        for lane in ended.filter(|lane| state.lanes.is_void(lane)) {
+            let topics = all_stored(&state, lane).into_iter();
+            stored.extend(topics.map(|one| (lane.to_owned(), one.topic)));
+        }
+    }
+    stored.retain(|(lane, _)| !sessions.has_consumers(lane));
+    Vec::from_iter(stored.iter().map(|(lane, topic)| forget(lane, topic)))
+}
+
 /// Returns the commands that replace the filters in the log which no connected member has any more.
 ///
 /// The next heartbeat would do that too. But a broker that restarts before it would filter as the member that has left,

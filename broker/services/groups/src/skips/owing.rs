@@ -56,7 +56,7 @@ impl FilterParser {
         let valid = |one: &Arc<Subscription>| self.of_subscription(one).ok();
         let mut filters = Vec::from_iter(known.filter_map(valid));
         if filters.is_empty() && has_started {
-            // The log has no filters of gRPC consumers, so such a base may return with any.
+            // The log has no filters of a gRPC base, so that may return with any.
             filters.push(Filter::default());
         }
         (!filters.is_empty()).then_some(Base { group, filters })

@@ -12,7 +12,7 @@ pub(crate) mod rules;
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_groups::clients::subscriptions::beyond_base;
+use raftmq_groups::clients::subscriptions::{beyond_base, of_ended_lanes};
 use raftmq_node::{
     error::{Cause, Error},
     names::registry::exchange::{Exchange, LaneStanding},
@@ -267,6 +267,8 @@ impl CatalogService {
             for lane in forgotten {
                 let _ = self.drop_if_finished(lane).await;
             }
+            let outdated = of_ended_lanes(&self.node, self.clients.sessions());
+            let _ = self.node.propose_all(outdated).await;
         }
     }
 
