@@ -93,7 +93,13 @@ fn warn(config: &BrokerConfig, source: &Source, plan: &Plan) {
             Moment(since_ms)
         ));
     }
-    if config.auth.mode() != AuthMode::Open && plan.end.at.physical < plan.outline.end().0 {
+    if plan.end.at.physical >= plan.outline.end().0 {
+        return;
+    }
+    say(
+        "warning: if a lane was opened after that moment, stop its canary first; as an ordinary group it would get every message",
+    );
+    if config.auth.mode() != AuthMode::Open {
         say(
             "warning: users, their secrets and their rights go back to that moment too; revoke again what was revoked since",
         );
