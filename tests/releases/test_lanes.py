@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 
 import pytest
 
@@ -10,6 +11,7 @@ import configured
 import names
 import remoting
 from delivery import SOON, Client, bodies, gather, queue
+from test_whole_cluster import visit, words
 
 pytestmark = pytest.mark.e2e
 
@@ -165,7 +167,7 @@ def test_lag_traces_and_the_console_agree_on_the_owner():
         client.await_lag("gray", 0)
         send(client, b"marked", GRAY | {"KEYS": "k"})
         client.await_lag("gray", 1)
-        assert cluster.result("topic delete T")[0]["losses"][-1] == {"group": "gray", "messages": 1, "estimated": True}
+        assert cluster.result("topic delete T")[0]["losses"][-1] == {"group": "gray", "messages": 1}
 
         def outcomes():
             traces = json.loads(cluster.command("message trace T k -o json").stdout or "[]")
@@ -177,6 +179,24 @@ def test_lag_traces_and_the_console_agree_on_the_owner():
             connection = http.client.HTTPConnection(client.node["httpAddress"], timeout=SOON)
             connection.request("GET", path)
             assert words in connection.getresponse().read().decode()
+
+
+def test_a_lane_and_its_base_count_their_own_messages_while_that_is_cheap():
+    with names.running("a") as cluster, prepare(cluster) as client:
+        cluster.run(OPEN)
+        for _ in range(2):
+            send(client, b"marked", GRAY)
+        client.send("T", *[b"plain"] * 20)
+
+        def lag(group):
+            return re.search(r"Lag (at most )?[\d,]+", words(visit(cluster).get(f"/group?name={group}")))[0]
+
+        for line in ("topic purge T", "topic delete T"):
+            assert "20 for group g, 2 for group gray" in cluster.run(line).stderr
+        assert (lag("g"), lag("gray")) == ("Lag 20", "Lag 2")
+        client.send("T", *[bytes(1 << 20)] * 9)
+        assert "at most 31 for group g, at most 31 for group gray" in cluster.run("topic purge T").stderr
+        assert lag("gray") == "Lag at most 31"
 
 
 def test_what_cannot_work_is_refused_with_its_reason():

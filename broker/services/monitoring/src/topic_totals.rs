@@ -6,6 +6,7 @@ use raftmq_catalog::cluster::wanted_config;
 use raftmq_node::{
     access::{Action, Authorized, Caller, Operation, Permission},
     error::Error,
+    shared_lag::LagCounter,
 };
 use raftmq_remoting::body::{QueueTotals, TopicSelection, TopicTotals};
 use raftmq_replica::{lag, machine::Machine};
@@ -108,9 +109,9 @@ impl MonitoringService {
                 .take(GROUPS_MAX)
                 .map(str::to_owned),
         );
-        let mut counted = 0;
+        let (mut counter, mut counted) = (LagCounter::new(machine), 0);
         for group in groups.into_iter().filter(|group| shows(group)) {
-            let (lag, queues) = lag_in(machine, &group, &topic);
+            let (lag, queues) = lag_in(machine, &mut counter, (&group, &topic));
             row.paused
                 .extend(self.is_paused(&group).then(|| group.clone()));
             row.lags.push((group, lag));
@@ -124,9 +125,13 @@ impl MonitoringService {
 }
 
 /// Returns the lag of a group in a topic, and the number of its queues there.
-pub(super) fn lag_in(machine: &Machine, group: &str, topic: &str) -> (u64, usize) {
+pub(super) fn lag_in(
+    machine: &Machine,
+    counter: &mut LagCounter<'_>,
+    (group, topic): (&str, &str),
+) -> (u64, usize) {
     let queues = lag::queues_of(machine, group, topic);
-    let waiting: u64 = queues.iter().map(|queue| queue.messages(machine)).sum();
+    let waiting = counter.total((group, topic), &queues);
     (
         waiting + lag::delayed_in(machine, group, topic),
         queues.len(),

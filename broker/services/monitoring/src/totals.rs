@@ -5,6 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use raftmq_node::{
     access::{Action, Authorized, Caller, Operation, Permission},
     error::Error,
+    shared_lag::LagCounter,
 };
 use raftmq_produce::dead_letters::Redriven;
 use raftmq_remoting::{body::GroupTotals, name};
@@ -73,7 +74,8 @@ impl MonitoringService {
 pub fn group_totals(machine: &Machine, is_shown: impl Fn(&str) -> bool) -> Vec<GroupTotals> {
     let (names, mut left) = (lag::groups(&machine.state()), QUEUES_OF_ALL_MAX);
     let shown = names.into_iter().filter(|name| is_shown(name));
-    let mut rows = Vec::from_iter(shown.map(|name| row(machine, name, &mut left)));
+    let mut counter = LagCounter::new(machine);
+    let mut rows = Vec::from_iter(shown.map(|name| row(machine, &mut counter, name, &mut left)));
     // The names are sorted, and a stable sort keeps that order for equal lags.
     rows.sort_by_key(|row| Reverse(row.lag));
     rows
@@ -86,8 +88,9 @@ fn add_details(
 ) -> Result<(), StoreError> {
     row.oldest = oldest(machine, &row.name)?;
     let (topics, mut counted) = (lag::topics_of(machine, &row.name).into_iter(), 0);
+    let mut counter = LagCounter::new(machine);
     for topic in topics.filter(|topic| caller.may(Permission::topic(Action::Get, topic))) {
-        let (lag, queues) = lag_in(machine, &row.name, &topic);
+        let (lag, queues) = lag_in(machine, &mut counter, (&row.name, &topic));
         row.by_topic.push((topic, lag, queues));
         counted += queues;
         if counted >= QUEUES_MAX {
@@ -122,7 +125,12 @@ fn oldest(machine: &Machine, group: &str) -> Result<Option<(u64, u64)>, StoreErr
     Ok(found.into_iter().min())
 }
 
-fn row(machine: &Machine, name: String, left: &mut usize) -> GroupTotals {
+fn row(
+    machine: &Machine,
+    counter: &mut LagCounter<'_>,
+    name: String,
+    left: &mut usize,
+) -> GroupTotals {
     let mut row = GroupTotals::default();
     let queues = Redriven::of_topic(&machine.state(), &name::dlq_topic(&name));
     for redriven in queues.values() {
@@ -137,15 +145,12 @@ fn row(machine: &Machine, name: String, left: &mut usize) -> GroupTotals {
             row.is_partial = true;
             break;
         }
-        let queues = lag::queues_of(machine, &name, &topic);
-        (counted, *left) = (counted + queues.len(), left.saturating_sub(queues.len()));
+        let (lag, queues) = lag_in(machine, counter, (&name, &topic));
+        (counted, *left) = (counted + queues, left.saturating_sub(queues));
         row.topics += usize::from(topic != retry);
-        row.lag += queues
-            .iter()
-            .map(|queue| queue.messages(machine))
-            .sum::<u64>();
-        row.lag += lag::delayed_in(machine, &name, &topic);
+        row.lag += lag;
     }
+    row.is_exact = !counter.take_is_estimate();
     let state = machine.state();
     row.lane = (state.lanes.get(&name))
         .map(|one| (one.base.clone(), one.mark.to_string(), one.closed.is_none()));

@@ -15,6 +15,7 @@ pub mod names;
 mod proposals;
 pub mod quotas;
 pub mod records;
+pub mod shared_lag;
 pub mod stats;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -331,6 +331,7 @@ impl Gathered<Vec<GroupTotals>> {
         let mut sums: BTreeMap<&str, GroupTotals> = BTreeMap::new();
         for row in self.answers.iter().flat_map(|(_, rows)| rows) {
             let sum = sums.entry(&row.name).or_default();
+            sum.is_exact = row.is_exact && (sum.is_exact || sum.name.is_empty());
             sum.name.clone_from(&row.name);
             sum.lag = sum.lag.saturating_add(row.lag);
             sum.dead = sum.dead.saturating_add(row.dead);

@@ -66,6 +66,8 @@ pub struct GroupTotals {
     pub lag: u64,
     /// Whether some queues were left out, so that the lag is larger.
     pub is_partial: bool,
+    /// Whether the lag is known to leave out the messages of its lanes, or of its base.
+    pub is_exact: bool,
     /// Topics in which it has offsets, except its retry topic.
     pub topics: usize,
     pub dead: u64,
@@ -96,7 +98,7 @@ impl GroupTotals {
     /// Whether its lag may include messages of its lanes, or of its base.
     #[must_use]
     pub fn is_upper_bound(&self) -> bool {
-        self.lag > 0 && (self.lane.is_some() || !self.lanes.is_empty())
+        self.lag > 0 && !self.is_exact && (self.lane.is_some() || !self.lanes.is_empty())
     }
 }
 

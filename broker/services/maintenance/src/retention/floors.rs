@@ -139,7 +139,7 @@ impl StorageService {
         Ok(Purged {
             messages,
             silent_members,
-            losses: owed::shown(&self.node, caller, losses),
+            losses: owed::shown(caller, losses),
         })
     }
 }

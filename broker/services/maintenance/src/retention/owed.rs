@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use raftmq_node::{
     Node,
     access::{Action, Caller, Permission},
+    shared_lag::LagCounter,
 };
 use raftmq_remoting::{body::GroupLoss, name};
 use raftmq_replica::{
@@ -21,8 +22,8 @@ use super::{
     needs::{Need, TopicQueues},
 };
 
-/// Unconsumed messages by the name of their group. Groups without any are left out.
-pub(super) type Losses = BTreeMap<String, u64>;
+/// The unconsumed messages of each group. Groups without any are left out.
+pub(super) type Losses = Vec<GroupLoss>;
 
 /// The groups that consume a topic, each with its position in the queues.
 #[derive(Debug)]
@@ -51,15 +52,19 @@ impl<'a> Readers<'a> {
         }
     }
 
-    fn count(&self, lost: impl Fn(&str, &[QueueLag]) -> u64) -> Losses {
-        let each = self.groups.iter();
-        let each = each.map(|(group, queues)| (group.clone(), lost(group, queues)));
-        each.filter(|(_, messages)| *messages > 0).collect()
+    fn count(&self, lost: impl Fn(&mut LagCounter<'a>, &str, &[QueueLag]) -> u64) -> Losses {
+        let mut counter = LagCounter::new(self.machine);
+        let each = self.groups.iter().map(|(group, queues)| {
+            let mut loss = GroupLoss::new(group.clone(), lost(&mut counter, group, queues));
+            loss.estimated = counter.take_is_estimate();
+            loss
+        });
+        each.filter(|loss| loss.messages > 0).collect()
     }
 
     /// Returns what goes with the messages below these offsets, which are listed by the number of their queue.
     pub(super) fn below(&self, floors: &BTreeMap<u32, u64>) -> Losses {
-        let in_queue = |group: &str, queue_id: u32, queue: &QueueLag| {
+        let in_queue = |counter: &mut LagCounter<'a>, group: &str, queue_id, queue: &QueueLag| {
             let floor = floors
                 .get(&queue.number)
                 .map_or(0, |floor| queue.end.min(*floor));
@@ -76,18 +81,19 @@ impl<'a> Readers<'a> {
                 end: floor,
                 ..*queue
             };
-            lost + ahead.messages(self.machine)
+            lost + counter.messages((group, self.topic, queue_id), &ahead)
         };
-        self.count(|group, queues| {
+        self.count(|counter, group, queues| {
             let each = (0..).zip(queues);
-            each.map(|(id, queue)| in_queue(group, id, queue)).sum()
+            each.map(|(id, queue)| in_queue(counter, group, id, queue))
+                .sum()
         })
     }
 
     /// Returns what goes with the whole topic, including the retries of its popped messages.
     pub(super) fn all(&self) -> Losses {
         let (machine, topic) = (self.machine, self.topic);
-        self.count(|group, queues| {
+        self.count(|counter, group, queues| {
             let retries =
                 [name::pop_retry_topic_v1, name::pop_retry_topic_v2].map(|of| of(topic, group));
             let retries = retries
@@ -95,11 +101,8 @@ impl<'a> Readers<'a> {
                 .filter(|retry| machine.state().offsets.in_topic(group, retry).is_some());
             let retries =
                 Vec::from_iter(retries.flat_map(|retry| lag::queues_of(machine, group, retry)));
-            let waiting = queues
-                .iter()
-                .chain(&retries)
-                .map(|queue| queue.messages(machine));
-            waiting.sum::<u64>() + lag::delayed_in(machine, group, topic)
+            let retries: u64 = retries.iter().map(|queue| queue.messages(machine)).sum();
+            counter.total((group, topic), queues) + retries + lag::delayed_in(machine, group, topic)
         })
     }
 
@@ -110,11 +113,13 @@ impl<'a> Readers<'a> {
 
     /// Returns what is hidden if only this many queues are readable.
     pub(super) fn beyond(&self, read_queues: u32) -> Losses {
-        self.count(|group, queues| {
-            let hidden = queues.iter().skip(read_queues as usize);
+        self.count(|counter, group, queues| {
+            let hidden = (0..).zip(queues).skip(read_queues as usize);
             match self.reads_lite_topics(group) {
                 true => 0,
-                false => hidden.map(|queue| queue.messages(self.machine)).sum(),
+                false => hidden
+                    .map(|(id, queue)| counter.messages((group, self.topic, id), queue))
+                    .sum(),
             }
         })
     }
@@ -173,14 +178,11 @@ pub(crate) fn unclaimed_topics(node: &Arc<Node>) -> Vec<String> {
 }
 
 /// Returns the losses for an answer. Those of the groups that the caller may not see are added up under an empty name.
-pub(super) fn shown(node: &Node, caller: &Caller, losses: Losses) -> Vec<GroupLoss> {
-    GroupLoss::summed(losses.into_iter().map(|(group, messages)| {
-        match caller.may(Permission::group(Action::Get, &group)) {
-            true => GroupLoss {
-                estimated: node.machine.state().shares_topics(&group),
-                ..GroupLoss::new(group, messages)
-            },
-            false => GroupLoss::new(String::new(), messages),
+pub(super) fn shown(caller: &Caller, losses: Losses) -> Vec<GroupLoss> {
+    GroupLoss::summed(losses.into_iter().map(|loss| {
+        match caller.may(Permission::group(Action::Get, &loss.group)) {
+            true => loss,
+            false => GroupLoss::new(String::new(), loss.messages),
         }
     }))
 }

@@ -122,7 +122,7 @@ impl StorageService {
             (usage.waiting, usage.waiting_unexamined) = self.node.cold_reads.run(count).await??;
         }
         usage.losses = Some(match losses {
-            Some(losses) => owed::shown(&self.node, request.caller(), losses),
+            Some(losses) => owed::shown(request.caller(), losses),
             None if usage.would_delete == 0 => Vec::new(),
             None => losses_by(&self.node, request.caller(), topic, request.changes.clone()).await?,
         });
@@ -259,11 +259,7 @@ pub async fn losses_by(
         }
         Ok::<_, StoreError>(Readers::of(machine, &then.topic).below(&firsts))
     };
-    Ok(owed::shown(
-        node,
-        caller,
-        node.cold_reads.run(count).await??,
-    ))
+    Ok(owed::shown(caller, node.cold_reads.run(count).await??))
 }
 
 /// Returns about how many messages would go that stay now, if the attributes of a topic were changed.
