@@ -3,6 +3,7 @@
 import http.client
 import json
 import re
+import signal
 
 import pytest
 
@@ -248,6 +249,20 @@ def test_a_broker_name_that_joins_follows_an_open_lane_and_gives_a_closed_one_no
             send(other, b"gray", GRAY)
             send(other, b"blue", {"env": "blue"})
             assert [bodies(other.pull(group, "T")) for group in ["g", "gray", "blue"]] == [[b"blue"], [b"gray"], []]
+
+
+def test_a_broker_name_that_starts_without_a_name_server_is_not_listed_before_it_has_the_lanes():
+    with names.running("a") as cluster, prepare(cluster):
+        cluster.run(OPEN)
+        cluster.name_server_process.send_signal(signal.SIGSTOP)
+        brokers = cluster.define("b")
+        brokers.start()
+        e2e.await_that("b to give up", SOON, lambda: "not registered yet" in brokers.log_of("n1").read_text())
+        cluster.name_server_process.send_signal(signal.SIGCONT)
+        with Client(brokers) as other:
+            e2e.await_that("b to register", SOON, lambda: "b" in cluster.listed())
+            send(other, b"gray", GRAY)
+            assert bodies(other.pull("g", "T")) == []
 
 
 def test_lanes_need_no_catalog():

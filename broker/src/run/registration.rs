@@ -11,7 +11,10 @@ use raftmq_namesrv::{
     Told,
 };
 use raftmq_peers::{broker::Broker, peer::name_holder::until_name_is_ours};
-use raftmq_remoting::body::{RegisterBrokerBody, TopicConfigSerializeWrapper};
+use raftmq_remoting::{
+    RemotingCommand, RequestCode,
+    body::{RegisterBrokerBody, TopicConfigSerializeWrapper},
+};
 use raftmq_replica::raft::Role;
 use tokio::{
     sync::watch,
@@ -22,6 +25,9 @@ use super::send_only;
 
 /// Pause between two looks at the brokers of the extra name servers.
 const RIVAL_POLL: Duration = Duration::from_secs(1);
+
+/// Pause between two looks at whether a new broker name has asked for the catalog.
+const CATALOG_POLL: Duration = Duration::from_millis(50);
 
 /// How a broker is registered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +122,25 @@ async fn may_register(broker: &Arc<Broker>, stopping: &mut watch::Receiver<bool>
         () = Box::pin(async {
             until_name_is_ours(broker).await;
             broker.services.catalog.until_informed().await;
+            until_name_server_was_asked(broker).await;
         }) => true,
+    }
+}
+
+/// Otherwise the first name server that answers would send clients to a new broker name before that has their lanes, pauses
+/// and users.
+async fn until_name_server_was_asked(broker: &Broker) {
+    let catalog = &broker.services.catalog;
+    if catalog.lacks_name_server() {
+        let request = RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO);
+        for (name_server, answer) in broker.routes.call_all(&request).await {
+            if let Err(why) = answer {
+                tracing::warn!(%name_server, "not registered yet: {why}");
+            }
+        }
+    }
+    while catalog.lacks_name_server() {
+        sleep(CATALOG_POLL).await;
     }
 }
 

@@ -118,6 +118,8 @@ struct Known {
     claimed: BTreeSet<Kind>,
     /// Whether it was checked that the catalog is not that of an original of which this is a copy.
     is_checked: bool,
+    /// Whether this name has yet to find a catalog, and no name server has answered in the last round.
+    lacks_name_server: bool,
     /// Why the last round has failed.
     trouble: Option<String>,
     /// By topic, what its resize waits for.
@@ -189,6 +191,11 @@ impl CatalogService {
     /// Waits until this broker may be given traffic: it has fetched the catalog, or no broker name could provide it.
     pub async fn until_informed(&self) {
         self.node.startup.until(Stage::Informed).await;
+    }
+
+    /// Whether this is a new broker name that has found no name server to ask for a catalog.
+    pub fn lacks_name_server(&self) -> bool {
+        self.known().lacks_name_server
     }
 
     /// Returns a guard for changing the own tables directly; `None` if a change must go through the catalog.

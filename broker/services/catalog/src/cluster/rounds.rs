@@ -62,6 +62,7 @@ impl CatalogService {
                 }
                 _ = Box::pin(join4(self.lead(), self.run_resizes(), self.run_lanes(), self.run_expiry())) => {}
             }
+            self.known().lacks_name_server = false;
             self.known().waits.clear();
             self.known().idle = Idle::default();
         }
@@ -81,6 +82,9 @@ impl CatalogService {
                 .await
                 .err()
                 .map(|error| error.text);
+            let is_looking = node.machine.state().catalog.intent() == Intent::Follow;
+            let lacks_name_server = is_looking && !self.is_on() && self.last_listed().is_none();
+            self.known().lacks_name_server = lacks_name_server;
             node.startup.reach(Stage::Joined);
             let resizes = self.known().waits.len();
             node.metrics.set_catalog_waits(trouble.is_some(), resizes);
