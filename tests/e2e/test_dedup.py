@@ -221,7 +221,7 @@ def test_a_message_that_a_grpc_consumer_sends_on_is_never_dropped(topic):
 
 def test_a_message_in_a_queue_that_is_no_longer_read_has_no_repeat(topic):
     topic.send("a", queue=1)
-    remoting.create_topic(topic.node()["address"], topic.name, 1)
+    remoting.create_topic(topic.node()["address"], topic.name, 1, raftmqMayHide="true")
     assert topic.send("a")["queueId"] == "0"
 
 

@@ -108,7 +108,7 @@ def test_a_queue_that_was_hidden_still_reaches_both_kinds_of_consumers(client, n
     for group in (name, popper):
         client.commit(group, name, 0, queue_id=1)
     client.send(name, b"hidden", queueId=1)
-    client.topic(name, 1)
+    client.topic(name, 1, raftmqMayHide="true")
     assert client.progress(name)[name, 1]["brokerOffset"] == 1
     assert bodies(client.pop(popper, name)) == [b"hidden"]
     client.heartbeat(name, [name, retry])
@@ -122,7 +122,7 @@ def test_a_hidden_message_without_room_for_a_copy_is_a_dead_letter_and_holds_up_
     client.commit(name, name, 0)
     client.send(name, b"long", properties={"long": "x" * 32_600}, queueId=1)
     client.send(name, b"short", queueId=1)
-    client.topic(name, 1)
+    client.topic(name, 1, raftmqMayHide="true")
     client.heartbeat(name, [name, retry])
     assert bodies(gather(1, lambda: client.pull(name, name) + client.pull(name, retry))) == [b"short"]
     assert bodies(client.pull(name, f"%DLQ%{name}")) == [b"long"]
