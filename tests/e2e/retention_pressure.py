@@ -42,13 +42,22 @@ def end_of(client, topic):
     return remoting.queue_bounds(client.node["address"], topic, 0)[1]
 
 
+def send_delayed(client, delay):
+    """Consumes what has been delivered, also while the send is refused."""
+
+    def is_taken():
+        client.commit("G", "Busy", end_of(client, "Busy"))
+        return client.try_send("Busy", LARGE, delay)["code"] == remoting.SUCCESS
+
+    e2e.await_that("room for a delayed message", SOON, is_taken)
+
+
 def far_timer(checks, broker, client):
     """It lies among short timers, which are delivered and consumed. The restart rebuilds the due index."""
     client.topic("Far")
     send(client, "Far", b"far", {"TIMER_DELAY_SEC": 25})
     for _ in range(MESSAGES):
-        send(client, "Busy", LARGE, {"TIMER_DELAY_MS": 1})
-        client.commit("G", "Busy", end_of(client, "Busy"))
+        send_delayed(client, {"TIMER_DELAY_MS": 1})
     checks.check(remoting.queue_bounds(client.node["address"], "rmq_sys_wheel_timer", 0)[0] > 1, "timers were purged")
     broker.kill("n1")
     broker.start()
@@ -60,8 +69,7 @@ def far_timer(checks, broker, client):
 def quiet_delay_level(checks, _, client):
     send(client, "Busy", b"quiet", {"DELAY": 17})
     for _ in range(MESSAGES):
-        send(client, "Busy", LARGE, {"DELAY": 1})
-        client.commit("G", "Busy", end_of(client, "Busy"))
+        send_delayed(client, {"DELAY": 1})
     quiet, busy = (remoting.queue_bounds(client.node["address"], "SCHEDULE_TOPIC_XXXX", queue)[0] for queue in (16, 0))
     checks.check(quiet == 0 < busy, "a delay level keeps its message beside one that fills the disk", (quiet, busy))
 
