@@ -1,5 +1,6 @@
 //! `raftmq config`: converts RocketMQ's properties files.
 
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::{
     fs::{self, OpenOptions},
     io::{self, Write as _},
@@ -94,11 +95,20 @@ fn words(file: &Path, conversion: &Conversion) -> String {
     text
 }
 
-/// Writes a new file, creating the folder if needed. Fails if the file exists.
+/// Writes a new file, creating the folder if needed. Fails if the file exists. It may have secrets, so it gets no more
+/// rights than the old one has.
 fn write_new(folder: &Path, old: &Path, text: &str) -> Result<(), ConvertError> {
     let path = folder.join(old.file_name().unwrap_or(old.as_os_str()));
     let written = fs::create_dir_all(folder)
-        .and_then(|()| OpenOptions::new().write(true).create_new(true).open(&path))
+        .and_then(|()| fs::metadata(old))
+        .and_then(|old| {
+            let mode = old.mode() & 0o666 | 0o600;
+            OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(mode)
+                .open(&path)
+        })
         .and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|source| ConvertError::Write { path, source })
 }
@@ -129,7 +139,9 @@ mod tests {
     #[test]
     fn a_file_that_is_there_is_not_written_over() {
         let dir = tempfile::tempdir().unwrap();
-        let old = Path::new("conf/broker-a.properties");
+        let conf = tempfile::tempdir().unwrap();
+        let old = &conf.path().join("broker-a.properties");
+        fs::write(old, "").unwrap();
         write_new(dir.path(), old, "a=1\n").unwrap();
         let again = write_new(dir.path(), old, "a=2\n");
         assert!(matches!(again, Err(ConvertError::Write { .. })));

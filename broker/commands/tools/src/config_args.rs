@@ -26,6 +26,10 @@ pub struct ConfigArgs {
 }
 
 impl ConfigArgs {
+    pub fn files(&self) -> &[PathBuf] {
+        &self.config
+    }
+
     /// Adds `KEY=VALUE` pairs that override the files, but not `--set`.
     pub fn add_settings(&mut self, mut settings: Vec<String>) {
         settings.append(&mut self.set);
