@@ -209,7 +209,8 @@ def scrape(cluster):
 
     authority = {"ca_file": str(cluster.folder / "cluster/tls/ca.crt")}
     names = [of("broker-a", FIRST), of("broker-b", SECOND)]
-    return {"job_name": "raftmq", "scheme": "https", "tls_config": authority, "static_configs": names}
+    user = {"username": "admin", "password": cluster.environment["RAFTMQ_SECRET_KEY"]}
+    return {"job_name": "raftmq", "scheme": "https", "tls_config": authority, "basic_auth": user, "static_configs": names}
 
 
 def sign_in(page, cluster):

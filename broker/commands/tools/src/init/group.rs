@@ -140,7 +140,7 @@ impl Group {
              storePathRootDir={data}\nhttpPort={HTTP_PORT}\n\n\
              # Users. {users}\n\
              authenticationEnabled=true\nauthorizationEnabled=true\ninnerClientCredentialsPath={etc}/inner.json\n\
-             {first_user}consoleWriteEnable=true\n\n\
+             {first_user}metricsAuthenticationEnabled=true\nconsoleWriteEnable=true\n\n\
              # TLS for clients, and between brokers.\n\
              tls.server.mode=enforcing\ntls.server.certPath={etc}/server.crt\ntls.server.keyPath={etc}/server.key\n\
              tls.client.trustCertPath={etc}/ca.crt\n\
