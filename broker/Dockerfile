@@ -46,6 +46,8 @@ USER 65532:65532
 # base image without a shell.
 WORKDIR /var/lib/raftmq
 ENV HOME=/var/lib/raftmq
+# Whoever runs a container chooses which of its ports others can reach.
+ENV RAFTMQ_PORTS_PUBLISHED=true
 # remoting, slaves, Raft, HTTP, name server, gRPC
 EXPOSE 10911 10912 40911 5557 9876 8081
 ENTRYPOINT ["raftmq"]

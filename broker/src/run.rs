@@ -9,6 +9,7 @@ mod floor;
 mod folders;
 mod grpc_port;
 mod import;
+mod peer_secret;
 mod peer_tls;
 mod ports;
 mod registration;
@@ -63,6 +64,7 @@ use self::{
     disk_threads::start_disk_threads,
     folders::Folders,
     grpc_port::GrpcPort,
+    peer_secret::PeerSecret,
     ports::{ClosedPorts, HttpPort, bind_raft},
     registration::{register, register_send_only},
     stop::StopClock,
@@ -118,10 +120,10 @@ pub(crate) async fn run_authorized(
     access::load(&config)?;
     raftmq_archive::Archive::check(&config.archive.location)?;
     let metrics = Arc::new(Metrics::new());
-    peer_tls::warn_if_open(&config);
     let peers = peer_tls::install(&config, &mut host.net, &metrics)?;
     let tls = Arc::new(Tls::load(&config.tls, metrics.tls.clone())?.with_peers(peers));
     let (opened, folders) = oneshot::channel::<Folders>();
+    let named_machines = access::follow_named_machines(config.auth.nearness.clone());
     let run = Box::pin(start_and_serve(
         host, authorizer, config, metrics, &tls, opened, shutdown,
     ));
@@ -132,6 +134,7 @@ pub(crate) async fn run_authorized(
         Some(error) = lost => Err(error),
         // Never ends. A start may be waiting for a renewed certificate.
         () = tls.follow_files() => Ok(()),
+        () = named_machines => Ok(()),
     }
 }
 
@@ -146,7 +149,8 @@ async fn start_and_serve(
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
     let pinned = Arc::new(PinnedDisk::new(host.disk));
-    let (net, clock, disk) = (host.net, host.clock, Arc::clone(&pinned) as Arc<dyn Disk>);
+    let (mut net, clock, disk) = (host.net, host.clock, Arc::clone(&pinned) as Arc<dyn Disk>);
+    let secret = PeerSecret::install(&config, &disk, &mut net).await?;
     let waiting = Waiting::new(&config, &net, tls, &shutdown);
     let mut early_http = None;
     if restore::is_wanted(&config, (&disk, &net)).await? {
@@ -251,6 +255,8 @@ async fn start_and_serve(
         long_poll,
         part,
     };
+    let mut guard = JoinSet::new();
+    guard.spawn(secret.run(Arc::clone(&parts.node), Arc::clone(&disk)));
     let broker = Broker::new(parts, Arc::clone(tls));
     forwards.begin(&broker);
     host.admin

@@ -8,7 +8,7 @@ import cluster as e2e
 import faults
 from configured import run_tool
 
-NETWORK = "192.0.2"
+NETWORK = "10.201.0"
 NEW_NETWORK = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
 

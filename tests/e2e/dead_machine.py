@@ -21,7 +21,7 @@ import java_failover
 import remoting
 
 EXAMPLES = e2e.REPOSITORY / "broker/debian/examples"
-SHARED_ADDRESS, CLIENT_ADDRESS = "192.0.2.100", "192.0.2.50"
+SHARED_ADDRESS, CLIENT_ADDRESS = "10.201.0.100", "10.201.0.50"
 KEYS = {
     "keepalived": {"leaderServiceAddress": f"{SHARED_ADDRESS}:10911"},
     "haproxy": {

@@ -181,19 +181,13 @@ def test_a_mistake_never_starts_an_open_port(tmp_path, line, cause):
 
 
 @pytest.mark.e2e
-@pytest.mark.parametrize(
-    ("mode", "address", "warns"),
-    [("permissive", "0.0.0.0", True), ("enforcing", "0.0.0.0", False), ("disabled", "127.0.0.1", False)],
-)
-def test_a_raft_port_that_bypasses_authentication_gets_a_warning(tmp_path, mode, address, warns):
-    # The files are missing, so the start ends before any port is bound.
+def test_a_missing_certificate_ends_the_start(tmp_path):
     files = {f"raftTls{kind}Path": tmp_path / "missing.pem" for kind in ("Cert", "Key", "TrustCert")}
-    settings = {**configured.SECURED, **files, "raftTlsMode": mode, "raftBindAddress": address}
+    settings = {**configured.SECURED, **files, "raftTlsMode": "permissive"}
     path = tmp_path / "broker.conf"
     path.write_text(configured.Brokers(tmp_path, settings, 1).properties("n1"))
     log = raftmq("broker", "-c", path, check=False).stderr
     assert "missing.pem: read raftTlsCertPath" in log
-    assert ("authentication does not cover the Raft port" in log) == warns
 
 
 @pytest.mark.e2e

@@ -586,6 +586,10 @@ pub(crate) const SEAMS: [Seam; 9] = [
                 "broker/replication/archive/src/cloud.rs",
                 "the real bucket may be a folder",
             ),
+            (
+                "broker/src/cli/private_files.rs",
+                "only real files have rights",
+            ),
             ("broker/common/host/src/memory.rs", "reads /proc"),
             (
                 "broker/common/host/src/net/hosts.rs",

@@ -7,7 +7,7 @@ use raftmq_config::{BrokerConfig, ConfigError, HTTP_PORT_DEFAULT};
 use raftmq_host::log_output;
 use raftmq_tools::{ConfigArgs, check_first_start, print, shutdown_signal, temporary_folder};
 
-use super::{environment, proxy::ProxyArgs};
+use super::{environment, private_files, proxy::ProxyArgs};
 use crate::RunError;
 
 /// Environment variable for the name servers, the same as for RocketMQ's brokers.
@@ -69,8 +69,22 @@ pub(crate) enum ServerError {
     Run(#[from] RunError),
 }
 
+/// Applies the option `-n`, and the variable.
+fn choose_name_servers(config: &mut BrokerConfig, argument: Option<String>) {
+    let variable = env::var(NAMESRV_VARIABLE).ok();
+    let is_argument = !name_servers(argument.clone(), Vec::new(), None).is_empty();
+    let addresses = name_servers(argument, config.namesrv_addrs.clone(), variable);
+    config.set_name_servers(addresses);
+    if is_argument {
+        // Like `--set`, it also overrides later changes.
+        let setting = format!("namesrvAddr={}", config.namesrv_addrs.join(";"));
+        config.source.arguments.push(setting);
+    }
+}
+
 pub(crate) async fn run(mut args: BrokerArgs) -> Result<(), ServerError> {
-    args.config.add_settings(args.proxy.settings()?);
+    let of_proxy = args.proxy.settings(args.config.files())?;
+    args.config.add_settings(of_proxy);
     let (mut config, warnings) = match args.follow_files {
         true => args.config.load_and_follow()?,
         false => args.config.load()?,
@@ -88,7 +102,7 @@ pub(crate) async fn run(mut args: BrokerArgs) -> Result<(), ServerError> {
     for warning in environment::warnings(|name| env::var(name).ok()) {
         tracing::warn!("{warning}");
     }
-    args.proxy.note_closed_port(&config);
+    args.proxy.open_ports(&mut config);
     for key in &args.ignored {
         let text =
             format!("the argument {key} has no effect, as in RocketMQ; put --set in front of it");
@@ -100,14 +114,7 @@ pub(crate) async fn run(mut args: BrokerArgs) -> Result<(), ServerError> {
         }
         tracing::warn!("{text}");
     }
-    let variable = env::var(NAMESRV_VARIABLE).ok();
-    let is_argument = !name_servers(args.namesrv.clone(), Vec::new(), None).is_empty();
-    config.namesrv_addrs = name_servers(args.namesrv, config.namesrv_addrs, variable);
-    if is_argument {
-        // Like `--set`, it also overrides later changes.
-        let argument = format!("namesrvAddr={}", config.namesrv_addrs.join(";"));
-        config.source.arguments.push(argument);
-    }
+    choose_name_servers(&mut config, args.namesrv);
     if args.print_config {
         config.http_port.get_or_insert(HTTP_PORT_DEFAULT);
         return print(config.summary()).map_err(ServerError::Output);
@@ -123,6 +130,7 @@ pub(crate) async fn run(mut args: BrokerArgs) -> Result<(), ServerError> {
     }
     let checked = check_first_start(&config).await;
     checked.map_err(|error| RunError::Import(error.to_string()))?;
+    private_files::close_to_others(&config);
     let shutdown = shutdown_signal()?;
     match crate::run_broker(
         crate::host::Host::of_this_machine(),

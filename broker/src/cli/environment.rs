@@ -41,10 +41,6 @@ const PROPERTIES: &[(&str, &str)] = &[
         "com.rocketmq.remoting.frameMaxLength",
         "a request of more than 16 MiB ends its connection; send smaller messages or batches",
     ),
-    (
-        "com.rocketmq.proxy.configPath",
-        "the ports and access control of that file do not apply; name it with --proxyConfigPath",
-    ),
 ];
 
 /// Returns the warnings for the environment whose variables `read` returns.
@@ -55,17 +51,33 @@ pub(super) fn warnings(read: impl Fn(&str) -> Option<String>) -> Vec<String> {
             "{ZONE_MODE_VARIABLE} has no effect here: {ZONE_MODE_ADVICE}"
         ));
     }
+    let all = properties(read).into_iter();
+    warnings.extend(all.filter_map(|(variable, key, _)| property_warning(variable, &key)));
+    warnings
+}
+
+/// Returns the value of one of Java's system properties in that environment.
+pub(super) fn property(read: impl Fn(&str) -> Option<String>, wanted: &str) -> Option<String> {
+    let last = properties(read)
+        .into_iter()
+        .rfind(|(_, key, _)| key == wanted);
+    last.map(|(_, _, value)| value)
+}
+
+/// Returns the variable, the key and the value of each `-DKEY=VALUE`.
+fn properties(read: impl Fn(&str) -> Option<String>) -> Vec<(&'static str, String, String)> {
+    let mut all = Vec::new();
     for variable in JAVA_VARIABLES {
         let options = read(variable).unwrap_or_default();
         // An environment file of Docker keeps the quotes around the whole value.
         let options = options.trim_matches(['"', '\'']).split_whitespace();
-        warnings.extend(options.filter_map(|option| option_warning(variable, option)));
+        let pairs = options.filter_map(|option| option.strip_prefix("-D")?.split_once('='));
+        all.extend(pairs.map(|(key, value)| (variable, key.to_owned(), value.to_owned())));
     }
-    warnings
+    all
 }
 
-fn option_warning(variable: &str, option: &str) -> Option<String> {
-    let (key, _) = option.strip_prefix("-D")?.split_once('=')?;
+fn property_warning(variable: &str, key: &str) -> Option<String> {
     let mut rows = PROPERTIES.iter();
     let (_, advice) = rows.find(|(names, _)| names.split_whitespace().any(|name| name == key))?;
     Some(format!("{variable}: -D{key} has no effect here: {advice}"))

@@ -8,6 +8,7 @@ mod namesrv;
 #[cfg(test)]
 mod page_test;
 mod port_keeper;
+mod private_files;
 mod proxy;
 mod proxy_keys;
 

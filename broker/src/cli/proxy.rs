@@ -1,13 +1,17 @@
 //! The options with which `mqbroker` also starts RocketMQ's proxy. Every broker serves gRPC, so little is left to do.
 
-use std::{env, ffi::OsString, path::PathBuf};
+use std::{
+    env,
+    ffi::OsString,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use raftmq_config::{BrokerConfig, ConfigError};
 use raftmq_text::{Text, parse_json};
 use serde_json::{Map, Value};
 
-use super::proxy_keys;
+use super::{environment, proxy_keys};
 
 /// Keys of the proxy's file that a broker has too.
 const SHARED_KEYS: [&str; 3] = [
@@ -26,10 +30,12 @@ const LENIENT_KEYS: [&str; 3] = [
 /// The first of these that is set names the folder in which RocketMQ's proxy looks for [`DEFAULT_FILE`].
 const HOME_VARIABLES: [&str; 2] = ["RMQ_PROXY_HOME", "ROCKETMQ_HOME"];
 const DEFAULT_FILE: &str = "conf/rmq-proxy.json";
+/// Java's system property that names another file.
+const FILE_PROPERTY: &str = "com.rocketmq.proxy.configPath";
 
 #[derive(Debug, Args)]
 pub(super) struct ProxyArgs {
-    /// Accepted as by mqbroker. The gRPC port is open with or without it.
+    /// As for mqbroker: read the file of RocketMQ's proxy, and open the gRPC port to trustedNetworks.
     #[arg(long)]
     enable_proxy: bool,
     /// JSON file of RocketMQ's proxy, from which the keys that a broker has too are taken. Also -pc.
@@ -40,9 +46,13 @@ pub(super) struct ProxyArgs {
 }
 
 impl ProxyArgs {
-    /// Names the key for the remoting port, if RocketMQ would open that and this broker does not.
-    pub(super) fn note_closed_port(&self, config: &BrokerConfig) {
-        if (self.enable_proxy || self.proxy_config.is_some()) && config.proxy.port().is_none() {
+    /// Opens the gRPC port to other machines, as RocketMQ would. Names the key for its remoting port, if that is closed.
+    pub(super) fn open_ports(&self, config: &mut BrokerConfig) {
+        if !self.enable_proxy && self.proxy_config.is_none() {
+            return;
+        }
+        config.auth.nearness.name_grpc_port();
+        if config.proxy.port().is_none() {
             tracing::info!(
                 "the proxy's remoting port is not open: if remoting applications use the proxy's address, \
                  set remotingListenPort=8080"
@@ -50,16 +60,15 @@ impl ProxyArgs {
         }
     }
 
-    /// Returns the usable keys of the proxy's file as `KEY=VALUE`, and warns of the others.
-    pub(super) fn settings(&self) -> Result<Vec<String>, ConfigError> {
-        let Some(path) = &self.proxy_config else {
-            if let Some(unread) = self.enable_proxy.then(default_file).flatten() {
-                tracing::warn!(
-                    "{} is not read, so its ports and access control do not apply; name it with -pc",
-                    unread.display()
-                );
-            }
+    /// Returns the usable keys of the proxy's file as `KEY=VALUE`, and warns of the others. `files` are the broker's own.
+    pub(super) fn settings(&self, files: &[PathBuf]) -> Result<Vec<String>, ConfigError> {
+        let default = || self.enable_proxy.then(default_file).flatten();
+        let Some(path) = &self.proxy_config.clone().or_else(default) else {
             return Ok(Vec::new());
+        };
+        let is_read = |named: &str| {
+            let named = Path::new(named).canonicalize().ok();
+            named.is_some() && files.iter().any(|file| file.canonicalize().ok() == named)
         };
         let problem = |text: String| ConfigError {
             problems: vec![format!("{}: {text}", path.display())],
@@ -89,6 +98,13 @@ impl ProxyArgs {
                         "{key}={value} has no effect here: {advice}"
                     )));
                 }
+                ("brokerConfigPath", named) if matches!(named, "" | "null") || is_read(named) => {}
+                ("brokerConfigPath", named) => {
+                    return Err(problem(format!(
+                        "brokerConfigPath names {named}, whose folders and users would not apply: name it with -c too, or \
+                         remove this key"
+                    )));
+                }
                 _ => tracing::warn!("{}: {}", path.display(), proxy_keys::warning(&key)),
             }
         }
@@ -112,8 +128,11 @@ fn lenient_setting(key: &str, value: &str) -> Result<Option<String>, String> {
     Ok(Some(setting))
 }
 
-/// Returns the file that RocketMQ's proxy reads without `-pc`, if it exists.
+/// Returns the file that RocketMQ's proxy reads without `-pc`, if there is one.
 fn default_file() -> Option<PathBuf> {
+    if let Some(named) = environment::property(|name| env::var(name).ok(), FILE_PROPERTY) {
+        return Some(named.into());
+    }
     let mut homes = HOME_VARIABLES.into_iter().filter_map(env::var_os);
     let path = PathBuf::from(homes.find(|home| !home.is_empty())?).join(DEFAULT_FILE);
     path.exists().then_some(path)

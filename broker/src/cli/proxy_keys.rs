@@ -8,10 +8,6 @@ const NOTICED: &[(&str, &str)] = &[
          broker's file",
     ),
     (
-        "brokerConfigPath",
-        "that file is not read, so its ports, folders and access control do not apply; name it with -c",
-    ),
-    (
         "useEndpointPortFromRequest",
         "gRPC routes always repeat the port that the client has named; keep that port reachable",
     ),

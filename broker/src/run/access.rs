@@ -1,8 +1,15 @@
-//! Loads the accounts of a broker's files at its start, and warns of what is left open.
+//! Loads the accounts of a broker's files at its start, warns of what is left open, and finds the machines that it trusts.
 
-use raftmq_config::{AuthMode, BrokerConfig};
+use std::{collections::BTreeMap, future::pending, time::Duration};
+
+use raftmq_config::{AuthMode, BrokerConfig, Nearness};
+use raftmq_host::{net::resolve_all, process::is_simulated};
+use tokio::time::sleep;
 
 use super::RunError;
+
+/// Interval between look-ups of the machines that the settings name.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn load(config: &BrokerConfig) -> Result<(), RunError> {
     config.auth.reload().map_err(RunError::Accounts)?;
@@ -15,7 +22,7 @@ pub(super) fn load(config: &BrokerConfig) -> Result<(), RunError> {
         (AuthMode::Open, None) => {}
         (AuthMode::Open, Some(address)) => tracing::warn!(
             %address,
-            "authentication is off: anyone who reaches this broker can read, write and delete everything; see \
+            "authentication is off: every address that this broker trusts can read, write and delete everything; see \
              security.md in the manual"
         ),
         (AuthMode::Audit, _) => {
@@ -53,4 +60,20 @@ fn warn_of_credentials(config: &BrokerConfig) {
         "this broker {problem}. Secured name servers, masters and slaves then refuse it: set \
          innerClientAuthenticationCredentials"
     );
+}
+
+/// Keeps the addresses of the machines that the settings name up to date. Never returns.
+pub(super) async fn follow_named_machines(nearness: Nearness) {
+    let (names, mut found) = (Vec::from_iter(nearness.host_names()), BTreeMap::new());
+    while !names.is_empty() && !is_simulated() {
+        for name in &names {
+            // A name keeps its addresses while no DNS server answers.
+            if let Ok(addresses) = resolve_all(name).await {
+                found.insert(name, addresses);
+                nearness.set_resolved(found.values().flatten().map(|address| address.ip()));
+            }
+        }
+        sleep(RESOLVE_INTERVAL).await;
+    }
+    pending().await
 }

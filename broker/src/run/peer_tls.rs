@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftmq_config::{AuthMode, BrokerConfig, TlsMode};
+use raftmq_config::BrokerConfig;
 use raftmq_host::net::{Net, with_peer_security};
 use raftmq_telemetry::metrics::Metrics;
 use raftmq_tls::{TlsError, peer::PeerTls};
@@ -18,17 +18,4 @@ pub(super) fn install(
         *net = with_peer_security(Arc::clone(net), Arc::<PeerTls>::clone(peers));
     }
     Ok(peers)
-}
-
-/// Warns if the Raft port is a way around authentication.
-pub(super) fn warn_if_open(config: &BrokerConfig) {
-    let address = config.raft.bind_address;
-    let is_open = config.raft_tls.mode != TlsMode::Enforcing && !address.is_loopback();
-    if is_open && config.auth.mode() != AuthMode::Open {
-        tracing::warn!(
-            %address,
-            "authentication does not cover the Raft port: anyone who reaches it can read and change everything. Set \
-             raftTlsMode=enforcing; see security.md in the manual"
-        );
-    }
 }

@@ -173,6 +173,9 @@ fn variables() -> Vec<EnvVar> {
         from_field("POD_NAME", "metadata.name"),
         from_field("POD_IP", "status.podIP"),
         fixed(FOLLOW_FILES, "true"),
+        // Pods can have public addresses. These are no keys, because release 0.6.0 would refuse those.
+        fixed("RAFTMQ_TRUSTED_NETWORKS", "0.0.0.0/0;::/0"),
+        fixed("RAFTMQ_PORTS_PUBLISHED", "true"),
         hosts_variable(),
     ]
 }

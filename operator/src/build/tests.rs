@@ -473,7 +473,11 @@ fn a_pod_template_is_merged_by_name() {
         .collect();
     let own = ["POD_NAME", "POD_IP", "RAFTMQ_FOLLOW_FILES"];
     assert_eq!(variables[..3], own);
-    assert_eq!(variables[3..], ["RAFTMQ_HOSTS_FILE", "RAFTMQ_LOG"]);
+    assert_eq!(
+        variables[3..5],
+        ["RAFTMQ_TRUSTED_NETWORKS", "RAFTMQ_PORTS_PUBLISHED"]
+    );
+    assert_eq!(variables[5..], ["RAFTMQ_HOSTS_FILE", "RAFTMQ_LOG"]);
     assert!(
         broker
             .args

@@ -12,7 +12,7 @@ use std::{
 use futures::future::BoxFuture;
 use raftmq_host::{
     limits::CONNECT_TIMEOUT,
-    net::{Accepted, Listener, Net, PeerSecurity, Stream},
+    net::{Accepted, Listener, Net, PeerAdmission, PeerSecurity, Stream},
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -121,6 +121,10 @@ impl Net for HostNet {
     }
 
     fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
+    }
+
+    fn peer_admission(&self) -> Option<Arc<dyn PeerAdmission>> {
         None
     }
 }

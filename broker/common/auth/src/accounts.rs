@@ -1,8 +1,10 @@
 //! The users that a process knows from its configuration, without a log.
 
+use hmac::{Hmac, Mac as _};
 use serde_json::Value;
+use sha2::Sha256;
 
-use crate::{Credentials, Invalid, User, plain_acl::PlainAcl};
+use crate::{Credentials, Invalid, Secret, User, plain_acl::PlainAcl};
 
 /// Users from the configuration and the files that it names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,11 +44,24 @@ impl Accounts {
 
     /// Returns what this process signs its own requests with.
     pub fn own_credentials(&self) -> Option<Credentials> {
-        let own = self
-            .inner
-            .as_ref()
+        self.own().map(User::credentials)
+    }
+
+    /// Returns a signature of `text` for each valid secret of the user that this process signs as. None of them can pass
+    /// for the signature of a request.
+    pub fn peer_signatures(&self, text: &[u8]) -> Vec<String> {
+        let secrets = self.own().into_iter().flat_map(User::secrets);
+        let sign = |secret: &Secret| {
+            let mac = Hmac::<Sha256>::new_from_slice(secret.expose().as_bytes())
+                .expect("HMAC takes a key of any length");
+            hex::encode(mac.chain_update(text).finalize().into_bytes())
+        };
+        secrets.map(sign).collect()
+    }
+
+    fn own(&self) -> Option<&User> {
+        (self.inner.as_ref())
             .or_else(|| self.plain.admin())
-            .or(self.initial.as_ref());
-        own.map(User::credentials)
+            .or(self.initial.as_ref())
     }
 }

@@ -7,7 +7,7 @@ use std::{path::PathBuf, sync::Arc};
 use parking_lot::RwLock;
 use raftmq_auth::{Accounts, Credentials, Secret, User};
 
-use super::{ConfigError, Report, field::Field};
+use super::{ConfigError, Nearness, Report, field::Field};
 
 /// Keys that name Java classes, and the package of those that RocketMQ ships.
 const PROVIDER_KEYS: [&str; 6] = [
@@ -57,6 +57,7 @@ pub struct AuthConfig {
     pub(crate) inner_user_path: Option<PathBuf>,
     /// `metricsAuthenticationEnabled` (own key).
     pub protect_metrics: bool,
+    pub nearness: Nearness,
     loaded: Loaded,
 }
 

@@ -395,6 +395,7 @@ impl BrokerConfig {
         let raft_port = self.raft_port;
         peers::resolve(self, raft_port, report);
         self.bind_advertised_families();
+        self.resolve_nearness(report.properties);
     }
 
     pub(super) fn check(&self, report: &mut Report<'_>) {

@@ -137,14 +137,14 @@ pub(super) fn is_unset(key: &str, value: &str) -> bool {
     value.is_empty() && UNSET_IF_EMPTY.contains(&key)
 }
 
-/// The only key whose empty value differs from its default.
-const MAY_BE_EMPTY: &str = "configBlackList";
+/// The keys whose empty value differs from their default.
+const MAY_BE_EMPTY: [&str; 2] = ["configBlackList", "trustedNetworks"];
 
 /// Formats entries as lines of a properties file. An empty value means that the key is not set.
 pub(super) fn text_of(entries: &[(&'static str, String)]) -> String {
     let set = entries
         .iter()
-        .filter(|(key, value)| !value.is_empty() || *key == MAY_BE_EMPTY);
+        .filter(|(key, value)| !value.is_empty() || MAY_BE_EMPTY.contains(key));
     set.map(|(key, value)| format!("{key}={}\n", escape_property(value)))
         .collect()
 }
@@ -362,6 +362,8 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
         row!("authenticationWhitelist", auth.authentication_whitelist),
         row!("authorizationWhitelist", auth.authorization_whitelist),
         row!("metricsAuthenticationEnabled", auth.protect_metrics),
+        row!("trustedNetworks", auth.nearness.trusted_networks),
+        row!("portsPublished", auth.nearness.ports_published),
         live!("quotaConnectionsPerAddress", quotas.connections_per_address),
         live!("quotaConnectionsPerUser", quotas.connections_per_user),
         live!("quotaSendMessagesPerUser", quotas.send.messages_per_user),
@@ -390,6 +392,7 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
         live!("groupExpiry", group_expiry),
         row!("metricsExporterType", metrics_exporter_type),
         row!("metricsLabel", metrics_label),
+        row!("metricsPromExporterHost", auth.nearness.metrics_host),
         row!("consoleEnable", console_enable),
         row!("consoleWriteEnable", console_write_enable),
         live!("consoleHosts", console_hosts),
@@ -454,6 +457,7 @@ pub(super) static NAMESRV: Table<NamesrvConfig> = Table {
         row!("innerClientCredentialsPath", auth.inner_user_path),
         row!("aclEnable", auth.plain_acl),
         row!("plainAclPath", auth.plain_acl_path),
+        row!("trustedNetworks", auth.nearness.trusted_networks),
         live!("configBlackList", config_black_list),
         row!("memoryBudgetBytes", memory_budget_bytes),
     ],

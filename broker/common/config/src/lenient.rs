@@ -4,7 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use super::keys::{self, Table};
-use super::tls_sources::{is_tls_key, with_tls_sources};
+use super::source::{NAMESRV_VARIABLES, with_environment};
+use super::tls_sources::is_tls_key;
 use super::{
     BrokerConfig, ConfigError, Entry, HostInfo, NamesrvConfig, Properties, Source, Warning, read,
 };
@@ -14,7 +15,7 @@ const CRITICAL: &str = "storePathRootDir storePathCommitLog kvConfigPath brokerC
     namesrvAddr enableDLegerCommitLog dLegerGroup dLegerPeers dLegerSelfId raftFormGroup raftFeatureLevelMax
     enableControllerMode inSyncReplicas minInSyncReplicas fileReservedTime cleanFileForciblyEnable unreadRetention
     aclEnable authenticationEnabled authorizationEnabled useTLS brokerPermission configBlackList
-    plainAclPath innerClientCredentialsPath metricsAuthenticationEnabled
+    plainAclPath innerClientCredentialsPath metricsAuthenticationEnabled trustedNetworks
     raftTlsMode raftTlsCertPath raftTlsKeyPath raftTlsTrustCertPath
     archiveUrl archiveCredentialsPath archiveEncryptionKeyPath archiveRetentionHours
     restoreUrl restoreTimeline restoreTime restoreBackup
@@ -65,7 +66,8 @@ impl NamesrvConfig {
     pub fn load_lenient(path: &Path) -> Result<(Self, Vec<Warning>), ConfigError> {
         let given = Properties::parse(&read(path)?, &path.display().to_string())?;
         let defaults = Self::defaults(&HostInfo::of_this_machine());
-        defaults.changed(&relax(&with_tls_sources(given)?, &keys::NAMESRV, &defaults))
+        let given = with_environment(given, NAMESRV_VARIABLES)?;
+        defaults.changed(&relax(&given, &keys::NAMESRV, &defaults))
     }
 }
 

@@ -34,6 +34,7 @@ mod lite;
 mod log;
 mod metrics;
 mod namesrv;
+mod nearness;
 mod older_keys;
 mod peers;
 mod ports;
@@ -64,6 +65,7 @@ pub use like::Inherited;
 pub use lite::LiteConfig;
 pub use log::{CommitLogConfig, FlushDiskType, RetentionConfig};
 pub use namesrv::NamesrvConfig;
+pub use nearness::{Nearness, Port};
 pub use peers::{GroupFormation, RaftConfig, RaftPeer, node_id};
 pub use ports::{
     ClientAddresses, ClientPort, ExternalListener, GRPC_PORT_DEFAULT, HTTP_PORT_DEFAULT,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use raftmq_host::budget::{BUDGET_BYTES_MAX, BUDGET_BYTES_MIN};
 
-use super::tls_sources::with_tls_sources;
+use super::source::{NAMESRV_VARIABLES, with_environment};
 use super::{
     AuthConfig, ConfigError, Entry, HostInfo, Properties, Report, TlsConfig, Warning, keys,
 };
@@ -52,13 +52,15 @@ impl NamesrvConfig {
     /// Reads and checks a file. The caller has to log the warnings.
     pub fn load(path: &Path) -> Result<(Self, Vec<Warning>), ConfigError> {
         let given = Properties::parse(&super::read(path)?, &path.display().to_string())?;
-        Self::defaults(&HostInfo::of_this_machine()).changed(&with_tls_sources(given)?)
+        Self::defaults(&HostInfo::of_this_machine())
+            .changed(&with_environment(given, NAMESRV_VARIABLES)?)
     }
 
     /// Like [`Self::load`] with an empty file: TLS keys have other sources, too.
     pub fn load_defaults() -> Result<(Self, Vec<Warning>), ConfigError> {
         let given = Properties::parse("", "defaults")?;
-        Self::defaults(&HostInfo::of_this_machine()).changed(&with_tls_sources(given)?)
+        Self::defaults(&HostInfo::of_this_machine())
+            .changed(&with_environment(given, NAMESRV_VARIABLES)?)
     }
 
     /// Parses and checks the text of a file called `file_name`; an empty text gives the defaults.

@@ -17,6 +17,17 @@ use super::{
 const ZONE_KEY: &str = "rocketmq.zone";
 const ZONE_VARIABLE: &str = "ROCKETMQ_ZONE";
 
+/// Variables, each with the key that it sets unless a file or an argument does. Unlike a key, a variable can be set while
+/// a release runs that does not know it.
+type Variables = &'static [(&'static str, &'static str)];
+const TRUSTED_NETWORKS: (&str, &str) = ("RAFTMQ_TRUSTED_NETWORKS", "trustedNetworks");
+pub(super) const NAMESRV_VARIABLES: Variables = &[TRUSTED_NETWORKS];
+const BROKER_VARIABLES: Variables = &[
+    TRUSTED_NETWORKS,
+    ("RAFTMQ_PORTS_PUBLISHED", "portsPublished"),
+    ("RAFTMQ_UNREAD_RETENTION", "unreadRetention"),
+];
+
 /// The files and arguments of a broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Source {
@@ -65,7 +76,7 @@ impl Source {
         if properties.get(ZONE_KEY).is_none() {
             properties.entries.extend(zone_of_environment());
         }
-        with_tls_sources(properties)
+        with_environment(properties, BROKER_VARIABLES)
     }
 
     /// Returns whether the command line sets `key`.
@@ -96,6 +107,25 @@ impl Source {
         let edited = with_entries(text.as_bytes(), &wanted.entries);
         write_beside(path, &edited).map_err(failed)
     }
+}
+
+/// Adds the keys of these variables and of the sources of TLS keys, unless `properties` has them.
+pub(super) fn with_environment(
+    mut properties: Properties,
+    variables: Variables,
+) -> Result<Properties, ConfigError> {
+    for (variable, key) in variables {
+        let value = std::env::var(variable).unwrap_or_default();
+        if !value.trim().is_empty() && properties.get(key).is_none() {
+            properties.entries.push(Entry {
+                key: (*key).to_owned(),
+                value: value.trim().to_owned(),
+                file: (*variable).to_owned(),
+                line: 0,
+            });
+        }
+    }
+    with_tls_sources(properties)
 }
 
 /// As in RocketMQ, Java's system property overrides the variable.

@@ -133,6 +133,14 @@ pub struct TlsConfig {
     pub ciphers: Option<String>,
 }
 
+impl TlsConfig {
+    /// Whether every client that is served has shown a certificate.
+    #[must_use]
+    pub fn requires_certificates(&self) -> bool {
+        self.mode == TlsMode::Enforcing && self.client_auth == ClientAuth::Require
+    }
+}
+
 impl Default for TlsConfig {
     fn default() -> Self {
         Self {

@@ -38,7 +38,9 @@ mod taken;
 
 pub use self::hosts::is_absent_host;
 pub use self::hosts::is_unlisted_host;
-pub use self::peer::{ClaimCheck, PeerSecurity, Retirement, with_peer_security};
+pub use self::peer::{
+    ClaimCheck, PeerAdmission, PeerSecurity, Retirement, with_peer_admission, with_peer_security,
+};
 pub use self::sockets::{SocketLink, SocketListener};
 pub use self::taken::{explain_bind_error, is_taken_by_connection};
 
@@ -107,6 +109,9 @@ pub trait Net: Send + Sync + Debug {
 
     /// Returns what secures connections between members; `None` if they are always plain.
     fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>>;
+
+    /// Returns what decides who may talk to a member; `None` if this is no member's network.
+    fn peer_admission(&self) -> Option<Arc<dyn PeerAdmission>>;
 }
 
 /// A bound socket that accepts connections.
@@ -168,6 +173,10 @@ impl Net for TcpNet {
     }
 
     fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
+    }
+
+    fn peer_admission(&self) -> Option<Arc<dyn PeerAdmission>> {
         None
     }
 }
@@ -357,6 +366,22 @@ pub async fn resolve(address: &str) -> io::Result<SocketAddr> {
 pub fn local_ipv4() -> Option<std::net::Ipv4Addr> {
     // Reserved for documentation (RFC 5737), so never a machine of this network.
     local_ipv4_towards(std::net::Ipv4Addr::new(192, 0, 2, 1))
+}
+
+/// Whether an address is one from which this machine connects to itself. No packet is sent.
+#[must_use]
+pub fn is_own_address(address: std::net::IpAddr) -> bool {
+    let source = || {
+        let any = if address.is_ipv4() {
+            "0.0.0.0:0"
+        } else {
+            "[::]:0"
+        };
+        let socket = std::net::UdpSocket::bind(any)?;
+        socket.connect((address, 9))?;
+        socket.local_addr()
+    };
+    source().is_ok_and(|source| source.ip() == address)
 }
 
 /// Returns the source address of the route to another machine, or `None` without one. No packet is sent.

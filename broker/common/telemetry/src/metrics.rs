@@ -339,6 +339,7 @@ impl Metrics {
     pub fn scrape(
         &self,
         node: Option<(&RaftStatus, LogReading)>,
+        names_clients: bool,
     ) -> Result<String, prometheus::Error> {
         let _guard = self.scrape.lock();
         if let Some((status, log)) = node {
@@ -349,7 +350,11 @@ impl Metrics {
             self.timers.delayed.set(gauge_value(log.delayed_messages));
             self.pops.in_flight.set(gauge_value(log.popped_messages));
         }
-        TextEncoder::new().encode_to_string(&self.registry.gather())
+        let mut families = self.registry.gather();
+        if !names_clients {
+            self.auth.leave_out_clients(&mut families);
+        }
+        TextEncoder::new().encode_to_string(&families)
     }
 }
 
@@ -623,7 +628,7 @@ mod tests {
             pending_transactions: 5,
             popped_messages: 6,
         };
-        metrics.scrape(Some((status, log))).unwrap()
+        metrics.scrape(Some((status, log)), true).unwrap()
     }
 
     #[test]

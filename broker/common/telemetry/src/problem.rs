@@ -20,10 +20,11 @@ pub enum Reason {
     UnreadAtRisk,
     ArchiveHasMore,
     BacklogMissing,
+    RaftPortOpen,
 }
 
 impl Reason {
-    pub(crate) const ALL: [Self; 14] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::ArchiveDamaged,
         Self::ArchiveHasMore,
         Self::BacklogMissing,
@@ -34,6 +35,7 @@ impl Reason {
         Self::LogDiffers,
         Self::LogGap,
         Self::NameTaken,
+        Self::RaftPortOpen,
         Self::ReadForbidden,
         Self::UnreadAtRisk,
         Self::VotersMissing,
@@ -53,6 +55,7 @@ impl Reason {
             Self::LogDiffers => "LogDiffers",
             Self::LogGap => "LogGap",
             Self::NameTaken => "NameTaken",
+            Self::RaftPortOpen => "RaftPortOpen",
             Self::ReadForbidden => "ReadForbidden",
             Self::UnreadAtRisk => "UnreadAtRisk",
             Self::VotersMissing => "VotersMissing",

@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 use futures::future::BoxFuture;
 use raftmq_host::{
     limits::CONNECT_TIMEOUT,
-    net::{Listener, Net, PeerSecurity, Stream},
+    net::{Listener, Net, PeerAdmission, PeerSecurity, Stream},
 };
 use rustls::{ClientConfig, client::Resumption, pki_types::ServerName, sign::SingleCertAndKey};
 use tokio::time::timeout;
@@ -70,6 +70,10 @@ impl Net for TlsNet {
     }
 
     fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
+    }
+
+    fn peer_admission(&self) -> Option<Arc<dyn PeerAdmission>> {
         None
     }
 }

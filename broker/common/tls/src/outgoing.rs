@@ -4,7 +4,7 @@ use std::{future::pending, io, net::SocketAddr, sync::Arc};
 
 use futures::future::BoxFuture;
 use raftmq_config::{ClientAuth, TlsConfig};
-use raftmq_host::net::{Listener, Net, PeerSecurity, Stream};
+use raftmq_host::net::{Listener, Net, PeerAdmission, PeerSecurity, Stream};
 use rustls::ClientConfig;
 use tokio::sync::watch;
 
@@ -84,6 +84,10 @@ impl Net for OutgoingNet {
     }
 
     fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
+    }
+
+    fn peer_admission(&self) -> Option<Arc<dyn PeerAdmission>> {
         None
     }
 }

@@ -12,7 +12,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raftmq_config::{TlsConfig, TlsMode};
+use raftmq_config::{ClientAuth, TlsConfig, TlsMode};
 use raftmq_host::{
     framing::frame_io::Refusals,
     net::{Net, Stream},
@@ -64,6 +64,7 @@ impl fmt::Debug for Admitted {
 pub struct Tls {
     mode: watch::Sender<TlsMode>,
     dials_tls: watch::Sender<bool>,
+    client_auth: ClientAuth,
     server: Reloading<ServerConfigs>,
     client: Reloading<ClientConfig>,
     peers: Option<Arc<PeerTls>>,
@@ -86,6 +87,7 @@ impl Tls {
         Ok(Self {
             mode: watch::Sender::new(config.mode),
             dials_tls: watch::Sender::new(config.dials_tls()),
+            client_auth: config.client_auth,
             server: server::load(config, algorithms.clone(), Arc::clone(&own))?,
             client: outgoing::load(config, algorithms, own)?,
             peers: None,
@@ -132,6 +134,12 @@ impl Tls {
     #[must_use]
     pub fn mode(&self) -> TlsMode {
         *self.mode.borrow()
+    }
+
+    /// See [`TlsConfig::requires_certificates`].
+    #[must_use]
+    pub fn requires_certificates(&self) -> bool {
+        self.mode() == TlsMode::Enforcing && self.client_auth == ClientAuth::Require
     }
 
     /// Returns the SHA-256 of each certificate and trust file in force, by configuration key.

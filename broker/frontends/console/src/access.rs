@@ -264,7 +264,7 @@ impl Access {
         };
         let status = Arc::clone(&self.status().borrow());
         let log = self.broker.services.monitoring.log(asked);
-        let scraped = self.broker.metrics.scrape(Some((&status, log)));
+        let scraped = self.broker.metrics.scrape(Some((&status, log)), true);
         scraped.unwrap_or_else(|error| {
             tracing::error!(%error, "encode metrics");
             String::new()

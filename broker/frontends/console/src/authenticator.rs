@@ -8,6 +8,7 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use raftmq_auth::Credentials;
+use raftmq_config::Port;
 use raftmq_node::access::Listener;
 use raftmq_peers::broker::{Broker, BrokerHandle};
 use raftmq_tls::Transport;
@@ -101,8 +102,8 @@ impl Authenticator {
             .presented_key(request)
             .and_then(|key| self.sessions.get(&key));
         let caller = match &session {
-            Some(session) => client.check(&session.credentials())?,
-            None => client.by_header()?,
+            Some(session) => client.if_near(client.check(&session.credentials())?, Port::Http)?,
+            None => client.by_header(Port::Http)?,
         };
         Ok(Arc::new(Access {
             broker: self.broker.clone(),
@@ -150,6 +151,9 @@ pub enum SignInError {
     WrongCredentials,
     #[error("too many attempts from this address have failed; try again in a few seconds")]
     Throttled,
+    /// The sender has no user, and its address is not trusted.
+    #[error("{0}")]
+    TooFar(String),
     /// The broker cannot check users now.
     #[error("{0}")]
     Unavailable(String),
@@ -164,6 +168,7 @@ impl SignInError {
     pub fn status(&self) -> StatusCode {
         match self {
             Self::NoCredentials | Self::WrongCredentials => StatusCode::UNAUTHORIZED,
+            Self::TooFar(_) => StatusCode::FORBIDDEN,
             Self::Throttled => StatusCode::TOO_MANY_REQUESTS,
             Self::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         }

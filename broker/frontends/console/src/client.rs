@@ -7,7 +7,7 @@ use axum::{
     http::header,
 };
 use raftmq_auth::Credentials;
-use raftmq_config::AuthMode;
+use raftmq_config::{AuthMode, Port};
 use raftmq_host::lobby::Pass;
 use raftmq_node::{
     access::{Caller, Identity, Listener},
@@ -43,7 +43,23 @@ impl<'a> Client<'a> {
     }
 
     /// Returns the user of the `authorization` header, or an anonymous caller where no user is needed.
-    pub fn by_header(&self) -> Result<Caller, SignInError> {
+    pub fn by_header(&self, port: Port) -> Result<Caller, SignInError> {
+        self.if_near(self.of_header()?, port)
+    }
+
+    /// Returns a caller that has a user, or needs none at its address.
+    pub fn if_near(&self, caller: Caller, port: Port) -> Result<Caller, SignInError> {
+        let checked = self.broker.services.auth.check_near(&caller, port);
+        checked.map_err(|error| SignInError::TooFar(error.text))?;
+        Ok(caller)
+    }
+
+    /// Returns the sender without its user.
+    pub fn anonymous(&self) -> Caller {
+        self.anonymous.clone()
+    }
+
+    fn of_header(&self) -> Result<Caller, SignInError> {
         let auth = &self.broker.services.auth;
         let header = self
             .request

@@ -16,6 +16,7 @@ use raftmq_catalog::{
     users::{DeleteUser, ListUsers, PutUser},
 };
 use raftmq_config::Followed;
+use raftmq_config::Port;
 use raftmq_console::{Client, SignInError};
 use raftmq_groups::offsets::ForgetName;
 use raftmq_maintenance::{
@@ -162,17 +163,39 @@ impl Admin {
     }
 
     /// Returns the operations as the user that sends a request may use them. The HTTP port asks for each request,
-    /// except for probes and open metrics.
-    pub(crate) fn authenticate(&self, request: &Request) -> Result<Arc<Self>, SignInError> {
-        let caller = Client::new(&self.broker, request, Listener::Admin)?.by_header()?;
+    /// except for probes.
+    pub(crate) fn authenticate(
+        &self,
+        request: &Request,
+        port: Port,
+    ) -> Result<Arc<Self>, SignInError> {
+        let caller = Client::new(&self.broker, request, Listener::Admin)?.by_header(port)?;
         Ok(Arc::new(Self::new(Arc::clone(&self.broker), caller)))
     }
 
-    /// Returns the operations that serve `/metrics`, if that is exempt from authentication.
-    pub(crate) fn for_open_metrics(&self) -> Option<Arc<Self>> {
-        let is_exempt =
-            self.broker.services.auth.is_on() && !self.broker.config().auth.protect_metrics;
-        is_exempt.then(|| Arc::new(self.as_member()))
+    /// Whether this broker has users, and serves `/metrics` without one.
+    pub(crate) fn has_open_metrics(&self) -> bool {
+        self.broker.services.auth.is_on() && !self.broker.config().auth.protect_metrics
+    }
+
+    /// Returns the operations for such a scrape, and whether it may learn of users and clients.
+    pub(crate) fn for_open_metrics(
+        &self,
+        request: &Request,
+    ) -> Result<(Arc<Self>, bool), SignInError> {
+        let client = Client::new(&self.broker, request, Listener::Admin)?;
+        let has_header = request
+            .headers()
+            .contains_key(axum::http::header::AUTHORIZATION);
+        let user = has_header
+            .then(|| client.by_header(Port::Metrics).ok())
+            .flatten();
+        let caller = match user {
+            Some(user) => user,
+            None => client.if_near(client.anonymous(), Port::Metrics)?,
+        };
+        let may_view = caller.may(Permission::cluster(Action::Get));
+        Ok((Arc::new(self.as_member()), may_view))
     }
 
     /// Fails if the caller lacks a permission. For calls of several steps, which must not be denied halfway.

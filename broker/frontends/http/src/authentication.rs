@@ -10,6 +10,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use raftmq_api::admin::{NodeAddresses, NodeStatus};
+use raftmq_config::Port;
 use raftmq_console::SignInError;
 use tonic::{Code, Status};
 
@@ -39,8 +40,9 @@ pub(super) async fn for_call(
     State(ops): State<Ops>,
     mut request: Request,
 ) -> Result<Request, Response> {
-    let ops = ops.authenticate(&request).map_err(|error| {
+    let ops = ops.authenticate(&request, Port::Http).map_err(|error| {
         let code = match error {
+            SignInError::TooFar(_) => Code::PermissionDenied,
             SignInError::Throttled => Code::ResourceExhausted,
             SignInError::Unavailable(_) => Code::Unavailable,
             _ => Code::Unauthenticated,
@@ -55,16 +57,28 @@ pub(super) async fn for_call(
     Ok(request)
 }
 
+/// Whether a scrape may name users and clients.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NamesClients(pub(super) bool);
+
+fn refusal(error: &SignInError) -> Response {
+    let challenge = [(header::WWW_AUTHENTICATE, SignInError::CHALLENGE)];
+    (error.status(), challenge, format!("{error}\n")).into_response()
+}
+
+/// Returns the operations for a caller that may view this node.
+fn viewer(ops: &Admin, request: &Request, port: Port) -> Result<Ops, Response> {
+    let ops = (ops.authenticate(request, port)).map_err(|error| refusal(&error))?;
+    ops.authorize_status()
+        .map_err(|error| (StatusCode::FORBIDDEN, format!("{error}\n")).into_response())?;
+    Ok(ops)
+}
+
 pub(super) async fn for_status(
     State(ops): State<Ops>,
     mut request: Request,
 ) -> Result<Request, Response> {
-    let ops = ops.authenticate(&request).map_err(|error| {
-        let challenge = [(header::WWW_AUTHENTICATE, SignInError::CHALLENGE)];
-        (error.status(), challenge, format!("{error}\n")).into_response()
-    })?;
-    ops.authorize_status()
-        .map_err(|error| (StatusCode::FORBIDDEN, format!("{error}\n")).into_response())?;
+    let ops = viewer(&ops, &request, Port::Http)?;
     request.extensions_mut().insert(ops);
     Ok(request)
 }
@@ -73,9 +87,11 @@ pub(super) async fn for_metrics(
     State(ops): State<Ops>,
     mut request: Request,
 ) -> Result<Request, Response> {
-    let Some(open) = ops.for_open_metrics() else {
-        return for_status(State(ops), request).await;
+    let (ops, names_clients) = match ops.has_open_metrics() {
+        true => (ops.for_open_metrics(&request)).map_err(|error| refusal(&error))?,
+        false => (viewer(&ops, &request, Port::Metrics)?, true),
     };
-    request.extensions_mut().insert(open);
+    request.extensions_mut().insert(ops);
+    request.extensions_mut().insert(NamesClients(names_clients));
     Ok(request)
 }

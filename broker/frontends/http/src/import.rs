@@ -16,7 +16,7 @@ use raftmq_api::admin::{
     import_server::{Import, ImportServer, SERVICE_NAME},
 };
 use raftmq_auth::Credentials;
-use raftmq_config::{AuthConfig, AuthMode, BrokerConfig, GroupFormation};
+use raftmq_config::{AuthConfig, AuthMode, BrokerConfig, GroupFormation, Port};
 use raftmq_console::{SignInError, address_of};
 use raftmq_host::{
     lobby::Pass,
@@ -104,12 +104,13 @@ fn admit(
     throttle: &SignInThrottle,
     request: &axum::extract::Request,
 ) -> Result<(), Status> {
-    // Also in audit mode, which is there for clients that have no credentials yet.
-    if auth.mode() == AuthMode::Open {
-        return Ok(());
-    }
     let unknown = |error: SignInError| Status::unauthenticated(error.to_string());
     let address = address_of(request).map_err(unknown)?.ip();
+    // Not in audit mode, which is there for clients that have no credentials yet.
+    if auth.mode() == AuthMode::Open {
+        let refusal = auth.nearness.refusal(Port::Http, address);
+        return refusal.map_or(Ok(()), |text| Err(Status::permission_denied(text)));
+    }
     let header = request.headers().get(header::AUTHORIZATION);
     let given = header.and_then(|header| Credentials::from_basic(header.to_str().ok()?));
     let given = given.ok_or_else(|| unknown(SignInError::NoCredentials))?;

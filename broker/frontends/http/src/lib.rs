@@ -53,7 +53,7 @@ pub(crate) use self::change::MetadataChange;
 pub use self::{
     admin::Admin, error::AdminError, import::Reception, startup::StartupServer, tls::HttpTls,
 };
-use self::{listener::HttpListener, service::AdminService};
+use self::{authentication::NamesClients, listener::HttpListener, service::AdminService};
 
 /// How long open requests may take once the process stops. A scrape or probe takes milliseconds, and status
 /// streams end by themselves; anything else is cut off.
@@ -136,6 +136,7 @@ fn router(admin: Arc<Admin>, metrics: Arc<Metrics>, shutdown: &watch::Receiver<b
 async fn show_metrics(
     State(shared): State<Shared>,
     Extension(admin): Extension<Arc<Admin>>,
+    Extension(NamesClients(names_clients)): Extension<NamesClients>,
 ) -> Response {
     let names = admin.names().await;
     let aliases = OptionFuture::from(
@@ -166,7 +167,10 @@ async fn show_metrics(
     }
     let status = Arc::clone(&admin.status().borrow());
     let status = service::with_readiness(&status, &admin);
-    match shared.metrics.scrape(Some((&status, admin.log()))) {
+    match shared
+        .metrics
+        .scrape(Some((&status, admin.log())), names_clients)
+    {
         Ok(text) => ([(header::CONTENT_TYPE, TEXT_FORMAT)], text + &written).into_response(),
         Err(error) => {
             tracing::error!(%error, "failed to encode metrics");

@@ -14,7 +14,7 @@ use std::{
 };
 
 use raftmq_auth::{Accounts, Permission, User, signature};
-use raftmq_config::{AuthConfig, AuthMode, ConfigError};
+use raftmq_config::{AuthConfig, AuthMode, ConfigError, Port};
 use raftmq_host::{lobby::Pass, process::blocking};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use raftmq_telemetry::audit::{AuditLog, Event, Verdict};
@@ -94,27 +94,38 @@ impl Access {
         self.is_audit_only.store(is_audit_only, Ordering::Relaxed);
     }
 
-    /// Returns the response to a request that is refused.
-    pub(super) fn refusal(&self, attempt: Attempt<'_>) -> Option<RemotingCommand> {
-        if !self.is_on() {
-            return None;
-        }
+    /// Returns the response to a request that is refused. `is_certified` says that the client has shown a certificate.
+    pub(super) fn refusal(
+        &self,
+        attempt: Attempt<'_>,
+        is_certified: bool,
+    ) -> Option<RemotingCommand> {
         let requirement = Requirement::of(RequestCode(attempt.command.code))?;
-        if let Some(gate) = self.gate.get().and_then(Weak::upgrade) {
+        let gate = self.gate.get().filter(|_| self.is_on());
+        if let Some(gate) = gate.and_then(Weak::upgrade) {
             return gate.refusal(attempt, requirement);
         }
-        let remark = self.check_accounts(attempt, requirement).err()?;
+        let has_user = match self.is_on() {
+            true => self.check_accounts(attempt, requirement),
+            false => Ok(false),
+        };
+        let remark = match has_user {
+            Ok(has_user) if has_user || is_certified => return None,
+            Ok(_) => (self.auth.nearness).refusal(Port::NameServer, attempt.client.ip())?,
+            Err(remark) => remark.to_owned(),
+        };
         Some(
             RemotingCommand::response_to(attempt.command, ResponseCode::NO_PERMISSION)
                 .with_remark(remark),
         )
     }
 
+    /// Returns whether the request has proved a user.
     fn check_accounts(
         &self,
         attempt: Attempt<'_>,
         requirement: Requirement,
-    ) -> Result<(), &'static str> {
+    ) -> Result<bool, &'static str> {
         let Attempt {
             command,
             client,
@@ -164,7 +175,7 @@ impl Access {
         } else if requirement.is_change() {
             record(Verdict::Allowed, &describe_change(command));
         }
-        Ok(())
+        Ok(proven.is_some())
     }
 
     /// A broker's log may have a newer secret of the initial user, so there it counts only if brokers sign with it.

@@ -334,7 +334,10 @@ impl Shared {
         listener: Option<&str>,
     ) -> RemotingCommand {
         let was_guest = attempt.pass.is_some_and(Pass::is_guest);
-        if let Some(refusal) = self.access.refusal(attempt) {
+        if let Some(refusal) = self
+            .access
+            .refusal(attempt, self.tls.requires_certificates())
+        {
             return refusal;
         }
         let response = self.respond(attempt.command, connection, listener).await;

@@ -14,7 +14,7 @@ use raftmq_config::{HostInfo, NamesrvConfig};
 use raftmq_host::{
     framing::frame_io::{self, FrameClient},
     limits::{CONFIG_REQUEST_BYTES_MAX, CONNECT_TIMEOUT},
-    net::{Listener, Net, PeerSecurity, Stream, memory::MemoryNet},
+    net::{Listener, Net, PeerAdmission, PeerSecurity, Stream, memory::MemoryNet},
 };
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
@@ -407,6 +407,10 @@ impl Net for WithoutMachine {
     }
 
     fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
+    }
+
+    fn peer_admission(&self) -> Option<Arc<dyn PeerAdmission>> {
         None
     }
 }

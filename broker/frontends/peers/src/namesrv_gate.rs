@@ -1,5 +1,6 @@
 //! Applies the users and policies of a broker to its embedded name server.
 
+use raftmq_config::Port;
 use raftmq_namesrv::{Attempt, Gate, Requirement, describe_change};
 use raftmq_node::{
     access::{Action, Identity, Listener, Operation, Permission},
@@ -38,6 +39,7 @@ fn check(broker: &Broker, attempt: Attempt<'_>, requirement: Requirement) -> Res
     } = attempt;
     let anonymous = broker.caller(Identity::Anonymous, client, Listener::NameServer);
     let caller = broker.authenticate(&anonymous, command)?;
+    broker.services.auth.check_near(&caller, Port::NameServer)?;
     if let (Some(_), Some(pass)) = (caller.user(), pass) {
         pass.sign_in();
     }

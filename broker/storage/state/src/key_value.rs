@@ -12,6 +12,8 @@ use crate::output::Reject;
 pub(crate) const GROUP_NAMESPACE: &str = "group";
 /// See [`crate::State::formation`].
 pub(crate) const FORMATION_KEY: &str = "formation";
+/// See [`crate::State::is_secret_agreed`].
+pub(crate) const SECRET_KEY: &str = "secret-agreed";
 /// See [`crate::State::drain`].
 const DRAIN_KEY: &str = "drain";
 /// Value of the key once new messages are refused. Before that, the value is the notice period in milliseconds.
@@ -53,6 +55,15 @@ impl Command {
             namespace,
             key,
             value,
+        }
+    }
+
+    /// Sets [`crate::State::is_secret_agreed`].
+    pub fn put_secret_agreed(is_agreed: bool) -> Self {
+        Self::PutKv {
+            namespace: GROUP_NAMESPACE.to_owned(),
+            key: SECRET_KEY.to_owned(),
+            value: is_agreed.to_string(),
         }
     }
 

@@ -25,6 +25,7 @@
 //! | 20 | command 40 and checkpoint version 20 (lanes); between members and broker names, which groups are idle |
 //! | 21 | checkpoint version 21 (where this level began); compressed objects in the archive |
 //! | 22 | commands 41-42 and checkpoint version 22 (skipped messages, named starts); the attribute `lane.is.removed` |
+//! | 23 | the key-value `secret-agreed`, from which on members refuse a peer that does not prove their secret |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -52,7 +53,7 @@ pub const LEVEL_FLOOR: u8 = 18;
 pub const LEVEL_OF_PEERS: u8 = 21;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 22;
+pub const LEVEL_MAX: u8 = 23;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub(crate) const LEVEL_GRPC: u8 = 6;
@@ -89,6 +90,9 @@ pub(crate) const LEVEL_COMPRESSION: u8 = 21;
 
 /// Level from which skipped messages stay owed, and a group begins where it has first named a topic.
 pub const LEVEL_OWED: u8 = 22;
+
+/// Level from which a group can make its members prove their secret.
+pub const LEVEL_SECRET: u8 = 23;
 
 impl Tag {
     /// The level that this command belongs to.

@@ -225,6 +225,12 @@ impl State {
         self.key_values.get(GROUP_NAMESPACE, FORMATION_KEY)
     }
 
+    /// Whether all members have proved one secret, so that each can demand it; `None` if that was never recorded.
+    pub fn is_secret_agreed(&self) -> Option<bool> {
+        let value = self.key_values.get(GROUP_NAMESPACE, key_value::SECRET_KEY);
+        value.map(|value| value == "true")
+    }
+
     /// How far this broker name has been taken out of service; `None` if it is in service.
     pub fn drain(&self) -> Option<Drain> {
         self.key_values.drain

@@ -15,6 +15,8 @@ const NO_LINK: i32 = rustix::fs::OFlags::NOFOLLOW.bits() as i32;
 /// Permissions of new folders: all for the owner, and reading for the group, for example that of a backup program.
 const FOLDER_MODE: u32 = 0o750;
 
+/// The same for new files, whose folder somebody else may have made. They hold messages and the secrets of users.
+const FILE_MODE: u32 = 0o640;
 /// With fewer free inodes, a file system counts as full: a new segment and a checkpoint take several.
 const INODES_MIN: u64 = 16;
 
@@ -172,6 +174,7 @@ impl Disk for RealDisk {
             .write(true)
             .create(true)
             .truncate(true)
+            .mode(FILE_MODE)
             .custom_flags(NO_LINK)
             .open(path)?;
         give_to_owner(&file, path);

@@ -19,6 +19,7 @@ pub const FORMAT_VERSION: u32 = 1;
 pub(crate) const IDENTITY_NAME: &str = "identity";
 /// A separate file, because older releases refuse an identity with more fields.
 pub(crate) const FORMATION_NAME: &str = "formation";
+const SECRET_AGREED_NAME: &str = "secret-agreed";
 pub(crate) const LOCK_NAME: &str = "lock";
 /// An identity is far smaller; the limit keeps a wrong file from being read into memory.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -222,6 +223,21 @@ pub fn forget_formation(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
     remove_if_there(disk, &dir.join(FORMATION_NAME))?;
     disk.sync_dir(dir)
         .map_err(|source| StoreError::io("sync", dir, source))
+}
+
+/// Whether the folder notes that its group has agreed on a secret. Peers are served before the log is applied.
+pub fn read_secret_agreed(disk: &dyn Disk, dir: &Path) -> Result<bool, StoreError> {
+    Ok(read_small_file(disk, dir, SECRET_AGREED_NAME)?.is_some_and(|note| note != b"false"))
+}
+
+/// Writes that note; durable on return.
+pub fn write_secret_agreed(disk: &dyn Disk, dir: &Path, is_agreed: bool) -> Result<(), StoreError> {
+    replace_file(
+        disk,
+        dir,
+        SECRET_AGREED_NAME,
+        is_agreed.to_string().as_bytes(),
+    )
 }
 
 /// Reads a small file; `None` if it does not exist.

@@ -102,7 +102,7 @@ pub use error::StoreError;
 pub use flush::{FlushOutcome, Flusher};
 pub use identity::{
     FORMAT_VERSION, Identity, check_log_present, forget_formation, lock_folder, note_log,
-    read_formation, write_formation,
+    read_formation, read_secret_agreed, write_formation, write_secret_agreed,
 };
 pub use live_damage::LiveDamage;
 pub use mender::{Damage, Mender, Taken};

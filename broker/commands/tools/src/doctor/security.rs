@@ -89,7 +89,7 @@ fn access(config: &BrokerConfig, keys: &Properties) -> Vec<Finding> {
     if is_on && mode != "enforcing" && !config.raft.bind_address.is_loopback() {
         findings.push(Finding::warning(
             "Raft port",
-            format_args!("raftTlsMode={mode}: whoever reaches this port can read and change everything, without a user"),
+            format_args!("raftTlsMode={mode}: whoever can see the traffic of this port reads everything, and only a shared secret keeps others out"),
             "set raftTlsMode=enforcing, with certificates from `raftmq tls`",
         ));
     }

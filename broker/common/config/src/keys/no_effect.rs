@@ -130,7 +130,7 @@ pub(super) const BROKER_NO_EFFECT: &[NoEffect] = &[
         names: "channelExpiredTimeout" },
     NoEffect { why: "metrics are only served at httpPort, unless that is 0, and are never pushed; let your collector \
         scrape that port",
-        names: "metricsPromExporterPort metricsPromExporterHost metricsGrpcExporterTarget" },
+        names: "metricsPromExporterPort metricsGrpcExporterTarget" },
     // The others concern the internals of RocketMQ.
     NoEffect { why: THREADS, names: "sendMessageThreadPoolNums putMessageFutureThreadPoolNums
         pullMessageThreadPoolNums litePullMessageThreadPoolNums ackMessageThreadPoolNums

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::{Accepted, Listener, Net, PeerSecurity, Stream};
+use super::{Accepted, Listener, Net, PeerAdmission, PeerSecurity, Stream};
 
 /// Bytes that a stream buffers before its writer waits.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -69,6 +69,10 @@ impl Net for MemoryNet {
     }
 
     fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
+    }
+
+    fn peer_admission(&self) -> Option<Arc<dyn PeerAdmission>> {
         None
     }
 }

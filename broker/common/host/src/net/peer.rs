@@ -1,6 +1,13 @@
-//! The seam through which connections between members get TLS, so that consensus knows no certificates.
+//! The seams through which connections between members get TLS and are admitted, so that consensus knows no certificates
+//! and no users.
 
-use std::{fmt::Debug, future::pending, io, net::SocketAddr, sync::Arc};
+use std::{
+    fmt::Debug,
+    future::pending,
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
@@ -20,6 +27,21 @@ pub trait PeerSecurity: Send + Sync + Debug {
 
     /// Takes a new connection, unless it is refused. The caller sets a timeout.
     fn accept(&self, accepted: Accepted) -> BoxFuture<'_, io::Result<(Stream, ClaimCheck)>>;
+}
+
+/// Decides who may be at the other end of a connection of the Raft port, apart from what TLS verifies.
+pub trait PeerAdmission: Send + Sync + Debug {
+    /// Returns a signature of `text` for each secret that this node shares with its group.
+    fn signatures(&self, text: &[u8]) -> Vec<String>;
+
+    /// Whether the other end must prove one of those secrets.
+    fn needs_proof(&self) -> bool;
+
+    /// Returns why a caller that has proved no secret is refused for its address, if it is.
+    fn refusal(&self, address: IpAddr) -> Option<String>;
+
+    /// Returns why this node must not join up with new members, if nothing could tell those from strangers.
+    fn why_no_newcomers(&self) -> Option<String>;
 }
 
 /// Checks that the other side of an accepted connection may act as the node with this id.
@@ -55,13 +77,27 @@ impl Retirement {
 
 /// Returns `net`, with `security` as its [`Net::peer_security`].
 pub fn with_peer_security(net: Arc<dyn Net>, security: Arc<dyn PeerSecurity>) -> Arc<dyn Net> {
-    Arc::new(SecuredNet { net, security })
+    Arc::new(SecuredNet {
+        security: Some(security),
+        admission: net.peer_admission(),
+        net,
+    })
+}
+
+/// Returns `net`, with `admission` as its [`Net::peer_admission`].
+pub fn with_peer_admission(net: Arc<dyn Net>, admission: Arc<dyn PeerAdmission>) -> Arc<dyn Net> {
+    Arc::new(SecuredNet {
+        security: net.peer_security(),
+        admission: Some(admission),
+        net,
+    })
 }
 
 #[derive(Debug)]
 struct SecuredNet {
     net: Arc<dyn Net>,
-    security: Arc<dyn PeerSecurity>,
+    security: Option<Arc<dyn PeerSecurity>>,
+    admission: Option<Arc<dyn PeerAdmission>>,
 }
 
 impl Net for SecuredNet {
@@ -74,6 +110,10 @@ impl Net for SecuredNet {
     }
 
     fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
-        Some(Arc::clone(&self.security))
+        self.security.clone()
+    }
+
+    fn peer_admission(&self) -> Option<Arc<dyn PeerAdmission>> {
+        self.admission.clone()
     }
 }

@@ -12,6 +12,7 @@ use std::{
 use bytes::{Buf, Bytes};
 use h2::{Ping, PingPong};
 use parking_lot::Mutex;
+use raftmq_config::Port;
 use raftmq_host::{
     budget::{Account, Holder, NoRoom, Permit},
     limits::CONNECTION_IDLE_TIMEOUT,
@@ -34,6 +35,7 @@ pub(super) struct Connection {
     pub(super) gateway: Arc<Gateway>,
     pub(super) successes: Successes,
     pub(super) peer: SocketAddr,
+    pub(super) port: Port,
     pub(super) account: Arc<Account>,
     /// `None` at a broker without authentication.
     pub(super) pass: Option<Arc<Pass>>,
@@ -51,7 +53,7 @@ impl Connection {
     pub(super) fn admit(
         gateway: &Arc<Gateway>,
         successes: Successes,
-        peer: SocketAddr,
+        (peer, port): (SocketAddr, Port),
     ) -> Option<Arc<Self>> {
         let broker = &gateway.broker;
         let pass = broker
@@ -65,6 +67,7 @@ impl Connection {
             gateway: Arc::clone(gateway),
             successes,
             peer,
+            port,
             account: broker.budget.account(),
             pass,
             sessions: Sessions::new(Arc::clone(gateway)),

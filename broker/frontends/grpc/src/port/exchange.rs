@@ -144,7 +144,9 @@ fn identify(
     let now = Instant::now();
     connection.hear(now);
     Metadata::update(metadata, headers)?;
-    let caller = metadata.authenticate(&connection.gateway.broker, connection.peer, method)?;
+    let broker = &connection.gateway.broker;
+    let caller = metadata.authenticate(broker, connection.peer, method)?;
+    broker.services.auth.check_near(&caller, connection.port)?;
     connection.sign_in(&caller)?;
     let timeout = headers
         .get(const { HeaderName::from_static("grpc-timeout") })

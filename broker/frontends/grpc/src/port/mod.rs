@@ -21,6 +21,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use prometheus::IntCounter;
+use raftmq_config::Port;
 use raftmq_host::{
     framing::frame_io,
     limits::{CONNECTION_IDLE_TIMEOUT, CONNECTIONS_MAX},
@@ -59,8 +60,13 @@ async fn accept_clients(gateway: Arc<Gateway>, listener: Box<dyn Listener>) -> i
         let open = broker.metrics.connections.accepted(LISTENER);
         let (gateway, successes) = (Arc::clone(&gateway), Arc::clone(&successes));
         let is_direct = !proxy_protocol::is_balancer(broker, accepted.peer);
-        let direct =
-            is_direct.then(|| Connection::admit(&gateway, Arc::clone(&successes), accepted.peer));
+        let direct = is_direct.then(|| {
+            Connection::admit(
+                &gateway,
+                Arc::clone(&successes),
+                (accepted.peer, Port::Grpc),
+            )
+        });
         // Boxed, because the task would have room for it twice.
         Box::pin(async move {
             let accepted = match is_direct {
@@ -74,9 +80,9 @@ async fn accept_clients(gateway: Arc<Gateway>, listener: Box<dyn Listener>) -> i
             let Some(accepted) = accepted else {
                 return;
             };
-            let Some(connection) =
-                direct.unwrap_or_else(|| Connection::admit(&gateway, successes, accepted.peer))
-            else {
+            let Some(connection) = direct.unwrap_or_else(|| {
+                Connection::admit(&gateway, successes, (accepted.peer, Port::Grpc))
+            }) else {
                 return;
             };
             let (stream, peer) = (Peeked::new(accepted.stream), accepted.peer);
@@ -108,7 +114,7 @@ async fn accept_clients(gateway: Arc<Gateway>, listener: Box<dyn Listener>) -> i
 pub(crate) async fn serve_admitted(gateway: Arc<Gateway>, admitted: Admitted, peer: SocketAddr) {
     let _open = gateway.broker.metrics.connections.accepted(LISTENER);
     let successes = METHODS.iter().map(|_| OnceLock::new()).collect();
-    if let Some(connection) = Connection::admit(&gateway, successes, peer) {
+    if let Some(connection) = Connection::admit(&gateway, successes, (peer, Port::Other)) {
         serve_and_close(&connection, Box::pin(ready(Some(admitted)))).await;
     }
 }

@@ -6,6 +6,7 @@
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use raftmq_config::Port;
 use raftmq_host::budget::Holder;
 use raftmq_node::{
     access::Caller,
@@ -125,6 +126,7 @@ fn sign_in<'c>(
         true => Cow::Owned(broker.authenticate(&connection.caller, command)?),
         false => Cow::Borrowed(&connection.caller),
     };
+    broker.services.auth.check_near(&caller, Port::Other)?;
     if let Some(pass) = &connection.pass {
         let noted = connection.logins.note(&caller, &broker.services.quotas);
         if noted.is_err() && command.is_oneway() {

@@ -108,6 +108,9 @@ impl Founder {
             self.local.members.note_rejoining(Some(waits));
             return Ok(listener);
         }
+        if let Some(reason) = (self.local.why_no_newcomers()).filter(|_| config.peers.len() > 1) {
+            return Err(io::Error::other(reason));
+        }
         let members = config.peers.iter().map(|peer| {
             let node = PeerNode {
                 address: peer.address.clone(),
@@ -147,6 +150,9 @@ impl Founder {
         let membership = effective(&self.raft).await?;
         if membership.log_id().is_some() {
             return self.already_formed(&membership);
+        }
+        if let Some(reason) = self.local.why_no_newcomers().filter(|_| nodes.len() > 1) {
+            return Err(ChangeError::Precondition(reason));
         }
         match self.initialize(nodes, Some(one_at_a_time)).await? {
             Formed::Now => Ok(false),

@@ -102,7 +102,11 @@ fn small_frame(kind: Kind, body: &Bytes) -> Option<Bytes> {
             candidate::encode_answer(kind, &candidate::decode_answer(body))
         }
         Kind::ForwardClock => forward::encode_clock(forward::decode_clock(raw).ok()?),
-        Kind::SnapshotChunk | Kind::LogEnd | Kind::SnapshotReady => wire::encode_raw(kind, body),
+        Kind::SnapshotChunk
+        | Kind::LogEnd
+        | Kind::SnapshotReady
+        | Kind::Challenge
+        | Kind::Proof => wire::encode_raw(kind, body),
         Kind::Append | Kind::AppendResult | Kind::Forward | Kind::ForwardResult => return None,
     })
 }
@@ -140,6 +144,8 @@ pub fn raft_frame_examples() -> Vec<Vec<u8>> {
             last: id,
             acknowledged: Some(id),
         })),
+        wire::encode_raw(Kind::Challenge, b"nonce"),
+        wire::encode_raw(Kind::Proof, b"signature"),
         hello_frame(Channel::Repair),
         hello_frame(Channel::Append),
         hello_frame(Channel::Forward),
@@ -213,6 +219,7 @@ fn hello_frame(channel: Channel) -> Bytes {
         level: raftmq_state::level::LEVEL_MAX,
         formation: Some("begin-1".into()),
         first_entry: Some(1),
+        nonce: String::new(),
     };
     wire::encode_raw(Kind::Hello, &serde_json::to_vec(&hello).unwrap_or_default())
 }
@@ -252,6 +259,7 @@ pub fn raft_connection(bytes: &[u8]) -> usize {
         first_entry: Arc::default(),
         reach: Arc::default(),
         security: None,
+        admission: None,
     };
     // Changed bytes must get past the checksums, which have tests of their own.
     let mut rest = BytesMut::from(bytes);
@@ -331,7 +339,7 @@ mod tests {
             assert_eq!(raft_frame(frame).as_ref(), Some(frame));
         }
         let kinds: BTreeSet<u8> = examples.iter().map(|frame| frame[4]).collect();
-        assert_eq!(kinds, (1..=24).collect());
+        assert_eq!(kinds, (1..=26).collect());
     }
 
     #[test]

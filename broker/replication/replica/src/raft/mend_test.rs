@@ -94,7 +94,7 @@ fn peers(id: u64, net: &Arc<dyn Net>) -> RepairPeers {
         feature_level_max: u8::MAX,
     };
     let metrics = Arc::new(Metrics::new());
-    let local = Local::new("cluster", &raft, "", &metrics, None);
+    let local = Local::new("cluster", &raft, "", &metrics, &MemoryNet::default());
     let node = |id: u64| PeerNode {
         address: address(id),
         incarnation: String::new(),

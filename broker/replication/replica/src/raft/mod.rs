@@ -279,6 +279,18 @@ impl Consensus {
         self.local.members.levels().lowest()
     }
 
+    /// Whether all members that this node is connected to have proved its secret.
+    pub fn are_connected_members_proven(&self) -> bool {
+        let members = &self.local.members;
+        let ids = members.addresses().into_iter().map(|(id, _)| id);
+        members.levels().are_proven(ids)
+    }
+
+    /// Returns why no member may be added, if nothing could tell it from a stranger.
+    pub fn why_no_newcomers(&self) -> Option<String> {
+        self.local.why_no_newcomers()
+    }
+
     /// Returns the formation id of this node's log; `None` while it is unknown.
     pub fn formation(&self) -> Option<String> {
         let formation = self.local.members.formation();

@@ -5,10 +5,16 @@
 //! next frame for the rest of the interrupted one.
 
 mod open;
+mod proof;
 mod refusal;
 
 use self::refusal::earlier_release;
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::{Buf, Bytes, BytesMut};
 use openraft::raft::AppendEntriesRequest;
@@ -21,7 +27,10 @@ use tokio::{
 };
 
 pub(super) use self::open::{admit, greet};
-use self::refusal::refusal;
+use self::{
+    proof::{NO_PROOF, Transcript, with_secret},
+    refusal::{refusal, stranger_refusal},
+};
 use super::{
     first_entry::FirstEntry,
     intake::{Held, Intake},
@@ -34,7 +43,7 @@ use super::{
 use crate::{
     config::RaftConfig,
     metrics::Metrics,
-    net::{Net, PeerSecurity, Retirement, Stream},
+    net::{Net, PeerAdmission, PeerSecurity, Retirement, Stream},
 };
 
 /// Longest time from connect to the end of the hello. A healthy peer needs a round trip.
@@ -74,6 +83,8 @@ pub(crate) struct Local {
     pub reach: Arc<Reach>,
     /// Checks who connects; `None` = anybody may, in plain text.
     pub security: Option<Arc<dyn PeerSecurity>>,
+    /// Decides who is admitted without TLS; `None` = anybody.
+    pub admission: Option<Arc<dyn PeerAdmission>>,
     /// Counts frames that do not match their checksum.
     pub(crate) mismatches: IntCounter,
 }
@@ -85,7 +96,7 @@ impl Local {
         raft: &RaftConfig,
         incarnation: &str,
         metrics: &Metrics,
-        security: Option<Arc<dyn PeerSecurity>>,
+        net: &dyn Net,
     ) -> Self {
         Self {
             cluster: cluster.to_owned(),
@@ -95,9 +106,15 @@ impl Local {
             members: Arc::new(Members::new(metrics.raft.refused_peers_total.clone())),
             first_entry: Arc::default(),
             reach: Arc::default(),
-            security,
+            security: net.peer_security(),
+            admission: net.peer_admission(),
             mismatches: metrics.raft.checksum_mismatches_total.clone(),
         }
+    }
+
+    /// See [`PeerAdmission::why_no_newcomers`].
+    pub(super) fn why_no_newcomers(&self) -> Option<String> {
+        self.admission.as_ref()?.why_no_newcomers()
     }
 
     /// Returns the error of a hello, counted if that had changed on its way.
@@ -130,6 +147,7 @@ impl Local {
             first_entry: Arc::default(),
             reach: Arc::default(),
             security: None,
+            admission: None,
         }
     }
 }
@@ -150,6 +168,8 @@ pub(crate) struct PeerReader {
     pub(super) mismatches: Option<IntCounter>,
     /// Checksum of the frame in `buffer`, once its prefix is read.
     checksum: Option<u32>,
+    /// Present unless the other side has proved the secret. The group may demand that after the connection has begun.
+    unproven: Option<Arc<dyn PeerAdmission>>,
 }
 
 /// Sending half of a connection.
@@ -172,6 +192,8 @@ pub(crate) struct PeerConnection {
     pub writer: PeerWriter,
     /// Incarnation of the other side's data folder, as told by it.
     pub incarnation: String,
+    /// Whether the other side has proved the secret.
+    is_proven: bool,
 }
 
 impl std::fmt::Debug for PeerReader {
@@ -248,6 +270,11 @@ impl PeerReader {
         wire::take_frame(&mut self.buffer)
     }
 
+    /// Whether the other side must prove the secret, and has not.
+    fn lacks_proof(&self) -> bool {
+        self.unproven.as_ref().is_some_and(|one| one.needs_proof())
+    }
+
     fn awaits_prefix(&self) -> bool {
         self.mismatches.is_some() && self.checksum.is_none()
     }
@@ -255,6 +282,9 @@ impl PeerReader {
     async fn next_unverified(&mut self) -> Result<Option<(Kind, Bytes)>, io::Error> {
         loop {
             if let Some(frame) = self.take_frame()? {
+                if self.lacks_proof() {
+                    return Err(io::Error::new(io::ErrorKind::PermissionDenied, NO_PROOF));
+                }
                 if let (Kind::Append, body) = &frame {
                     let expected = (body.len() * 9 / 8).max(self.expected * 7 / 8);
                     self.expected = expected.min(READ_AHEAD_BYTES_MAX / BLOCK_FRAMES);
@@ -404,6 +434,7 @@ impl PeerConnection {
                 held: None,
                 mismatches: None,
                 checksum: None,
+                unproven: None,
             },
             writer: PeerWriter {
                 half: write,
@@ -413,7 +444,13 @@ impl PeerConnection {
                 retirement: Retirement::default(),
             },
             incarnation: String::new(),
+            is_proven: false,
         }
+    }
+
+    fn note_proof(&mut self, is_proven: bool, admission: Option<&Arc<dyn PeerAdmission>>) {
+        self.is_proven = is_proven;
+        self.reader.unproven = admission.filter(|_| !is_proven).cloned();
     }
 
     /// Sends and expects checksums from now on.
@@ -535,10 +572,23 @@ async fn introduce(
         level: LEVEL_MAX,
         formation: local.members.formation(),
         first_entry: local.first_entry.told(),
+        nonce: String::new(),
     };
     let work = async {
         let greeted = greet(net, address, &hello).await;
+        if let Err(error) = &greeted
+            && error.kind() == io::ErrorKind::PermissionDenied
+        {
+            local.members.refuse_log(to, "denied", &error.to_string());
+        }
         let (mut connection, answer) = greeted.map_err(|error| local.counted(error))?;
+        if answer.is_stranger {
+            let reason = format!(
+                "the broker at {address} refuses this one: {}",
+                answer.refusal
+            );
+            local.members.refuse_log(to, "stranger", &reason);
+        }
         if let Some(reason) = earlier_release(local, to, answer.level) {
             return Err(io::Error::other(reason));
         }
@@ -548,7 +598,8 @@ async fn introduce(
         if let Some(reason) = stranger {
             return Err(io::Error::other(reason));
         }
-        connection.writer.told = Some(local.members.levels().connected(to, answer.level));
+        let levels = local.members.levels();
+        connection.writer.told = Some(levels.connected(to, answer.level, connection.is_proven));
         Ok((connection.introduced(answer.incarnation.clone()), answer))
     };
     timeout(HELLO_TIMEOUT, work).await.map_err(|_| {
@@ -575,12 +626,13 @@ pub(crate) async fn accept(
     stream: Stream,
     local: &Local,
 ) -> Result<(PeerConnection, Hello), io::Error> {
-    answer_hello(stream, local, |_| Ok(()), |_| None).await
+    let address = Ipv4Addr::LOCALHOST.into();
+    answer_hello((stream, address), local, |_| Ok(()), |_| None).await
 }
 
 /// Reads the hello of a new connection and answers it, if it passes `check`. An error closes the connection.
 async fn answer_hello(
-    stream: Stream,
+    (stream, address): (Stream, IpAddr),
     local: &Local,
     check: impl FnOnce(&Hello) -> Result<(), io::Error>,
     refuse: impl Fn(&Hello) -> Option<String>,
@@ -594,13 +646,24 @@ async fn answer_hello(
     checksum::check_field(&body, level).map_err(|error| local.counted(error))?;
     let hello = hello.map_err(|_| wire::malformed("hello"))?;
     check(&hello)?;
-    let stranger = refusal(&hello, local);
+    let mut answer = HelloAnswer::default();
+    if let Some(secret) = with_secret(local.admission.as_ref()).filter(|_| !hello.nonce.is_empty())
+    {
+        let challenge = Transcript::challenge(secret, &mut connection, &body);
+        answer.signatures = timeout(HELLO_TIMEOUT, challenge)
+            .await
+            .map_err(|_| timed_out("no proof from a peer"))??;
+    }
+    connection.note_proof(!answer.signatures.is_empty(), local.admission.as_ref());
+    let unadmitted = stranger_refusal(&connection, address, local);
+    answer.is_stranger = unadmitted.is_some();
+    let stranger = unadmitted.or_else(|| refusal(&hello, local));
     if stranger.is_none() {
         local.members.meet(hello.from, &hello.address);
         local.members.fence.observe(&hello);
     }
     let refusal = stranger.or_else(|| refuse(&hello));
-    let answer = answer_body(local, refusal.as_deref())?;
+    let answer = answer_body(local, refusal.as_deref(), answer)?;
     connection
         .writer
         .send_within(HELLO_TIMEOUT, &wire::encode_raw(Kind::HelloResult, &answer))
@@ -615,8 +678,13 @@ async fn answer_hello(
     }
 }
 
-/// Encodes the answer to a hello.
-fn answer_body(local: &Local, refusal: Option<&str>) -> Result<Vec<u8>, io::Error> {
+/// Encodes the answer to a hello. `admitted` has the outcome of the caller's proof. A stranger learns the formation id too:
+/// with an empty folder, it would otherwise form a group of its own.
+fn answer_body(
+    local: &Local,
+    refusal: Option<&str>,
+    admitted: HelloAnswer,
+) -> Result<Vec<u8>, io::Error> {
     let refusal = refusal.unwrap_or_default();
     let answer = HelloAnswer {
         incarnation: local.incarnation.clone(),
@@ -624,6 +692,7 @@ fn answer_body(local: &Local, refusal: Option<&str>) -> Result<Vec<u8>, io::Erro
         level: LEVEL_MAX,
         formation: local.members.formation(),
         first_entry: local.first_entry.told(),
+        ..admitted
     };
     let json = serde_json::to_vec(&answer).map_err(io::Error::other)?;
     Ok(checksum::with_field(json))

@@ -25,6 +25,7 @@ fn local() -> Local {
         first_entry: Arc::default(),
         reach: Arc::default(),
         security: None,
+        admission: None,
         mismatches: IntCounter::new("m", "M.").unwrap(),
     }
 }
@@ -57,6 +58,7 @@ fn hello() -> Hello {
         level: LEVEL_MAX,
         formation: None,
         first_entry: None,
+        nonce: String::new(),
     }
 }
 
@@ -165,7 +167,8 @@ fn a_recovered_group_has_no_leader_that_does_not_tell_where_its_log_began() {
 #[test]
 fn an_answer_tells_the_disk_the_level_and_the_refusal() {
     for refusal in [None, Some("no")] {
-        let answer = read_answer(&answer_body(&local(), refusal).unwrap()).unwrap();
+        let answer =
+            read_answer(&answer_body(&local(), refusal, HelloAnswer::default()).unwrap()).unwrap();
         assert_eq!(answer.incarnation, "disk-1");
         assert_eq!(answer.refusal, refusal.unwrap_or_default());
         assert_eq!(answer.level, LEVEL_MAX);
@@ -209,10 +212,10 @@ fn the_common_level_is_that_of_the_oldest_connected_member() {
         None,
         "node 2 is not connected"
     );
-    let told = local.members.levels().connected(2, 1);
+    let told = local.members.levels().connected(2, 1, false);
     assert_eq!(local.members.common_level(1), Some(1));
     drop(told);
-    let _told = local.members.levels().connected(2, LEVEL_MAX + 1);
+    let _told = local.members.levels().connected(2, LEVEL_MAX + 1, false);
     assert_eq!(local.members.common_level(1), Some(LEVEL_MAX));
 }
 

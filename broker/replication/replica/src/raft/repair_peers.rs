@@ -116,7 +116,7 @@ impl RepairPeers {
         metrics: &Arc<Metrics>,
     ) -> Result<Self, io::Error> {
         let (cluster, raft) = config;
-        let local = Local::new(cluster, raft, incarnation, metrics, net.peer_security());
+        let local = Local::new(cluster, raft, incarnation, metrics, &**net);
         let membership = stored_membership(membership)?;
         local.members.set(&Arc::new(membership));
         if formation.is_some() {

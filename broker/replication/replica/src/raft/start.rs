@@ -242,7 +242,7 @@ pub(super) fn transport_of(parts: &ConsensusParts, patience: Patience) -> Transp
         &parts.raft,
         &parts.incarnation,
         &parts.metrics,
-        parts.net.peer_security(),
+        &*parts.net,
     );
     // `Members::set_formation` decides which of the two is kept.
     local.members.set_formation(parts.formation.as_deref());

@@ -60,6 +60,7 @@ pub async fn see(
         level: 0,
         formation: None,
         first_entry: None,
+        nonce: String::new(),
     };
     let (_, answer) = timeout(ANSWER_TIMEOUT, greet(net, address, &hello)).await??;
     Ok(Seen {

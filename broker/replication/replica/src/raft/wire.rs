@@ -8,6 +8,7 @@
 //! ```
 //! The first frame of a connection is a hello (JSON) that names cluster, group, node and channel;
 //! the acceptor answers with a hello result, and closes the connection when they do not match.
+//! Members with a secret exchange a challenge and a proof in between (`peer/proof.rs`).
 //! [`checksum`] says how frames are protected.
 
 pub(crate) mod checksum;
@@ -101,6 +102,10 @@ pub(crate) enum Kind {
     Checkpoint = 23,
     /// Answer with part of a checkpoint.
     CheckpointResult = 24,
+    /// The acceptor's nonce, after a hello with a nonce.
+    Challenge = 25,
+    /// The connecting side's signatures.
+    Proof = 26,
 }
 
 impl Kind {
@@ -108,7 +113,7 @@ impl Kind {
     const fn bytes_max(self) -> usize {
         match self {
             Kind::Append => PEER_FRAME_BYTES_MAX,
-            Kind::Hello | Kind::HelloResult => HELLO_BYTES_MAX,
+            Kind::Hello | Kind::HelloResult | Kind::Challenge | Kind::Proof => HELLO_BYTES_MAX,
             Kind::SnapshotChunk | Kind::RangeResult | Kind::CheckpointResult => PIECE_BYTES_MAX,
             Kind::Forward | Kind::ForwardResult => FORWARD_BYTES_MAX,
             Kind::AppendResult
@@ -188,6 +193,9 @@ pub(crate) struct Hello {
     /// CRC of the first entry of the sender's log, see [`super::first_entry`]; `None` = unknown.
     #[serde(default)]
     pub first_entry: Option<u32>,
+    /// Makes the acceptor's proof fresh; empty = the sender has no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub nonce: String,
 }
 
 /// Answer to the hello of a sender that tells its incarnation. Others get an empty body, or the
@@ -208,6 +216,12 @@ pub(crate) struct HelloAnswer {
     /// As [`Hello::first_entry`].
     #[serde(default)]
     pub first_entry: Option<u32>,
+    /// The acceptor's signatures, once the sender has proved its secret.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signatures: Vec<String>,
+    /// Whether the sender is refused for its secret or its address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stranger: bool,
 }
 
 /// Returns the error for a frame whose body does not match its kind.
@@ -267,7 +281,7 @@ fn head(buffer: &[u8]) -> Result<Option<(usize, Kind)>, io::Error> {
 /// When it is another frame.
 pub(crate) fn check_introduction(buffer: &[u8]) -> Result<(), io::Error> {
     match head(buffer)? {
-        None | Some((_, Kind::Hello | Kind::HelloResult)) => Ok(()),
+        None | Some((_, Kind::Hello | Kind::HelloResult | Kind::Challenge | Kind::Proof)) => Ok(()),
         Some(_) => Err(malformed("uninvited")),
     }
 }

@@ -14,7 +14,7 @@ use std::sync::{
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 use raftmq_auth::{Credentials, Secret};
-use raftmq_config::AuthMode;
+use raftmq_config::{AuthMode, Nearness, Port};
 use raftmq_telemetry::audit::{AuditLog, Event, Verdict};
 use tokio::sync::watch;
 
@@ -33,12 +33,17 @@ const NO_CREDENTIALS: &str =
 const WRONG_CREDENTIALS: &str =
     "check signature failed. The user is unknown or disabled, or the secret key is wrong";
 
+/// The reason of a refusal by [`AuthService::check_near`].
+const TOO_FAR: &str = "untrusted_address";
+
 /// Knows the users, and decides what they may do.
 #[derive(Debug)]
 pub struct AuthService {
     node: Arc<Node>,
     /// Whether anything is checked. That cannot change while the broker runs.
     is_on: bool,
+    /// That cannot change either.
+    nearness: Nearness,
     directory: ArcSwap<Directory>,
     /// Keeps an older directory from replacing a newer one.
     updating: Mutex<()>,
@@ -52,6 +57,7 @@ impl AuthService {
     pub fn new(node: Arc<Node>) -> Self {
         let service = Self {
             is_on: node.config().auth.mode() != AuthMode::Open,
+            nearness: node.config().auth.nearness.clone(),
             node,
             directory: ArcSwap::default(),
             updating: Mutex::default(),
@@ -140,6 +146,22 @@ impl AuthService {
         };
         self.report(reason, &event);
         caller.tolerating(Error::new(Cause::Unauthenticated, text))
+    }
+
+    /// Fails if a caller has no user, and is too far away to do without. The broker at which a call enters checks that.
+    pub fn check_near(&self, caller: &Caller, port: Port) -> Result<(), Error> {
+        if caller.identity != Identity::Anonymous || caller.exemptions.need_no_user() {
+            return Ok(());
+        }
+        let refusal = self.nearness.refusal(port, caller.address.ip());
+        // `/metrics` also answers in plain text.
+        let is_certified =
+            || port != Port::Metrics && self.node.config().tls.requires_certificates();
+        let Some(text) = refusal.filter(|_| !is_certified()) else {
+            return Ok(());
+        };
+        self.report(TOO_FAR, &event(caller, Verdict::Refused, "Connect", &text));
+        Err(Error::new(Cause::PermissionDenied, text))
     }
 
     /// Whether brokers sign as this user at an embedded name server, or as master and slaves. They do so before they

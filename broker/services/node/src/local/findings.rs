@@ -1,6 +1,6 @@
 //! Conditions that one background task establishes, and that requests and reports read without a lock.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Finding {
@@ -20,11 +20,13 @@ pub enum Finding {
     QuorumAtReserve,
     /// This node leads, and refuses the sends to some topics for their backlogs.
     TopicsRefused,
+    /// This node leads, and a broker without a secret or a certificate could join, although clients need one.
+    RaftPortOpen,
 }
 
 /// The findings that hold at present.
 #[derive(Debug, Default)]
-pub struct Findings(AtomicU8);
+pub struct Findings(AtomicU16);
 
 impl Findings {
     pub fn has(&self, finding: Finding) -> bool {
@@ -42,7 +44,7 @@ impl Findings {
 }
 
 impl Finding {
-    const fn bit(self) -> u8 {
+    const fn bit(self) -> u16 {
         1 << self as u8
     }
 }

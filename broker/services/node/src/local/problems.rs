@@ -79,7 +79,7 @@ impl Node {
         problems
     }
 
-    fn checks_of_group(&self) -> [(bool, Reason, &'static str); 5] {
+    fn checks_of_group(&self) -> [(bool, Reason, &'static str); 6] {
         let missing = self.missing_peers();
         [
             (
@@ -99,6 +99,13 @@ impl Node {
                 Reason::NameTaken,
                 "another group runs under this broker name, so clients are not told of this broker, and it refuses \
                  sends; give it name servers of its own, or stop the other group and restart this broker",
+            ),
+            (
+                self.findings.has(Finding::RaftPortOpen),
+                Reason::RaftPortOpen,
+                "any broker that reaches the Raft port can read everything, because the members have not all proved one \
+                 secret; restart them with the same innerClientAuthenticationCredentials and without a raftFeatureLevelMax \
+                 below 23, or set raftTlsMode=enforcing",
             ),
             (
                 self.findings.has(Finding::UnreadAtRisk),

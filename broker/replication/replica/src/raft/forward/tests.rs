@@ -9,7 +9,7 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 use raftmq_host::{
     budget::{Account, Budget},
-    net::PeerSecurity,
+    net::{PeerAdmission, PeerSecurity},
 };
 use raftmq_remoting::{RequestCode, ResponseCode};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
@@ -163,6 +163,10 @@ impl Net for Stopping {
     }
 
     fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
+    }
+
+    fn peer_admission(&self) -> Option<Arc<dyn PeerAdmission>> {
         None
     }
 }

@@ -2,10 +2,17 @@
 
 use std::{io, sync::Arc};
 
-use raftmq_host::net::{Accepted, ClaimCheck, Net};
+use raftmq_host::{
+    net::{Accepted, ClaimCheck, Net},
+    process::random_id,
+};
 use tokio::time::timeout;
 
-use super::{HELLO_TIMEOUT, Local, PeerConnection, answer_hello, read_answer, timed_out};
+use super::{
+    HELLO_TIMEOUT, Local, PeerConnection, answer_hello,
+    proof::{NO_PROOF, Transcript, with_secret},
+    read_answer, timed_out,
+};
 use crate::raft::wire::{self, ANY_NODE, Channel, Hello, HelloAnswer, Kind, checksum};
 
 /// Connects to `address`, sends `hello` and returns the answer. The caller sets a timeout.
@@ -14,8 +21,14 @@ pub(in crate::raft) async fn greet(
     address: &str,
     hello: &Hello,
 ) -> Result<(PeerConnection, HelloAnswer), io::Error> {
-    let body = serde_json::to_vec(hello).map_err(io::Error::other)?;
-    let frame = wire::encode_raw(Kind::Hello, &checksum::with_field(body));
+    let admission = net.peer_admission();
+    let secret = with_secret(admission.as_ref());
+    let sent = Hello {
+        nonce: secret.map(|_| random_id()).unwrap_or_default(),
+        ..hello.clone()
+    };
+    let body = checksum::with_field(serde_json::to_vec(&sent).map_err(io::Error::other)?);
+    let frame = wire::encode_raw(Kind::Hello, &body);
     let mut connection;
     if let Some(security) = net.peer_security() {
         let id = Some(hello.to).filter(|id| *id != ANY_NODE);
@@ -26,14 +39,27 @@ pub(in crate::raft) async fn greet(
         connection = PeerConnection::new(net.connect(address).await?);
         connection.writer.send(&frame).await?;
     }
-    let answer = connection.reader.expect(Kind::HelloResult).await;
-    let answer = answer.map_err(|error| match error.kind() {
-        kind @ io::ErrorKind::UnexpectedEof => {
-            io::Error::new(kind, "it closed the connection; it may require TLS")
+    let (answer, transcript) = match (connection.reader.next().await?, secret) {
+        (Some((Kind::HelloResult, answer)), _) => (answer, None),
+        (Some((Kind::Challenge, challenge)), Some(secret)) => {
+            let proven = Transcript::prove(secret, &mut connection, (&body, &challenge)).await?;
+            let answer = connection.reader.expect(Kind::HelloResult).await?;
+            (answer, Some(proven))
         }
-        _ => error,
-    })?;
-    Ok((connection, read_answer(&answer)?))
+        (Some(_), _) => return Err(wire::malformed("unexpected")),
+        (None, _) => {
+            let text = "it closed the connection; it may require TLS";
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
+        }
+    };
+    let answer = read_answer(&answer)?;
+    let is_proven = transcript.is_some_and(|one| one.is_signed_by_acceptor(&answer.signatures));
+    connection.note_proof(is_proven, admission.as_ref());
+    if connection.reader.lacks_proof() {
+        let text = format!("the broker at {address} has not proved the secret: {NO_PROOF}");
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+    }
+    Ok((connection, answer))
 }
 
 /// Takes a connection to the Raft port and answers its hello; `refuse` may return a further reason against it. A
@@ -43,14 +69,15 @@ pub(in crate::raft) async fn admit(
     local: &Local,
     refuse: impl Fn(&Hello) -> Option<String>,
 ) -> Result<(PeerConnection, Hello), io::Error> {
+    let address = accepted.peer.ip();
     let Some(security) = &local.security else {
-        return answer_hello(accepted.stream, local, |_| Ok(()), refuse).await;
+        return answer_hello((accepted.stream, address), local, |_| Ok(()), refuse).await;
     };
     let (stream, claim) = timeout(HELLO_TIMEOUT, security.accept(accepted))
         .await
         .map_err(|_| timed_out("no handshake from a peer"))??;
     let check = |hello: &Hello| check_claim(hello, claim);
-    let (connection, hello) = answer_hello(stream, local, check, refuse).await?;
+    let (connection, hello) = answer_hello((stream, address), local, check, refuse).await?;
     if is_visit(&hello) {
         return Err(io::Error::other("a visit ends with the answer"));
     }

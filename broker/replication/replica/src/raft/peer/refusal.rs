@@ -1,13 +1,38 @@
 //! Reasons to refuse a connection from a peer.
 
-use super::Local;
+use std::net::{IpAddr, SocketAddr};
+
 use super::open::is_visit;
+use super::{Local, PeerConnection, proof::NO_PROOF};
 use crate::raft::{
     members,
     wire::{ANY_NODE, Channel, Hello, WIRE_VERSION},
 };
 use raftmq_state::level::LEVEL_OF_PEERS;
 use raftmq_telemetry::health::node_name;
+
+/// Returns why a caller is refused for its secret or its address, whoever it says it is.
+pub(super) fn stranger_refusal(
+    connection: &PeerConnection,
+    address: IpAddr,
+    local: &Local,
+) -> Option<String> {
+    let (admission, address) = (connection.reader.unproven.as_ref()?, address.to_canonical());
+    // The settings do not name a slave, or a voter that was added later.
+    let is_member = || {
+        let members = local.members.addresses().into_iter();
+        let mut known = members.filter_map(|(_, known)| known.parse::<SocketAddr>().ok());
+        known.any(|known| known.ip() == address)
+    };
+    let reason = match admission.needs_proof() {
+        true => format!("{address} has not proved the secret: {NO_PROOF}"),
+        false => admission.refusal(address).filter(|_| !is_member())?,
+    };
+    local
+        .members
+        .refuse(ANY_NODE, &address.to_string(), &reason);
+    Some(reason)
+}
 
 /// Returns why a connection introduced with `hello` must be refused; `None` if it may be accepted.
 pub(super) fn refusal(hello: &Hello, local: &Local) -> Option<String> {

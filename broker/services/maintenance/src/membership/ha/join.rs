@@ -91,6 +91,9 @@ async fn take_in(service: &MembershipService, newcomer: &Newcomer) -> Joined {
         Ok(step) => step,
         Err(reason) => return Joined::refused(reason),
     };
+    if let Some(reason) = consensus.why_no_newcomers().filter(|_| step.is_new) {
+        return Joined::refused(reason);
+    }
     let Newcomer {
         node_id,
         incarnation,
