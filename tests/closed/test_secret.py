@@ -15,7 +15,11 @@ from support import rolls
 pytestmark = pytest.mark.e2e
 
 BODY, KEY = "order-4711", "innerClientAuthenticationCredentials"
-USER = {"RAFTMQ_ACCESS_KEY": configured.ROOT[0], "RAFTMQ_SECRET_KEY": configured.ROOT[1], "RAFTMQ_NAMESRV": f"{HERE}:9876"}
+USER = {
+    "RAFTMQ_ACCESS_KEY": configured.ROOT[0],
+    "RAFTMQ_SECRET_KEY": configured.ROOT[1],
+    "RAFTMQ_NAMESRV": f"{HERE}:9876",
+}
 MASTER = {"brokerIP1": HERE, "embeddedNamesrvPort": 9876, "namesrvAddr": f"{HERE}:9876"}
 SLAVE = {"brokerId": 1, "brokerRole": "SLAVE", "brokerIP1": THERE, "haMasterAddress": f"{HERE}:10912"}
 GROUP = {
@@ -73,7 +77,9 @@ def test_a_stranger_cannot_take_the_place_of_a_member_that_has_never_started(mac
         stranger = machines.start("stranger", dLegerSelfId="n2", brokerIP1=THERE, **GROUP)
         machines.await_line("stranger", REFUSAL)
         logs = [machines.folder / f"{name}.log" for name in ("n0", "n1")]
-        e2e.await_that("the leader to try", SOON, lambda: any(f"{THERE}:40913 {REFUSAL}" in one.read_text() for one in logs))
+        e2e.await_that(
+            "the leader to try", SOON, lambda: any(f"{THERE}:40913 {REFUSAL}" in one.read_text() for one in logs)
+        )
         stranger.kill()
         stranger.wait()
         machines.start("n2", dLegerSelfId="n2", brokerIP1=THERE, **GROUP, **configured.SECURED)
@@ -145,10 +151,16 @@ def test_a_roll_from_the_last_release_and_a_rotation_lose_nothing(tmp_path):
             e2e.await_that("the problem", SOON, lambda: problems(brokers) == ["RaftPortOpen"])
             del brokers.settings["raftFeatureLevelMax"]
             for node in brokers.all_nodes.values():
-                remoting.ask(node["address"], rolls.UPDATE_CONFIG, body=b"raftFeatureLevelMax=23", credentials=configured.ROOT)
+                remoting.ask(
+                    node["address"], rolls.UPDATE_CONFIG, body=b"raftFeatureLevelMax=23", credentials=configured.ROOT
+                )
             await_agreement(*stores(brokers))
             e2e.await_that("its end", SOON, lambda: not problems(brokers))
-            steps = [("first", {"alternateSecretKey": "second"}), ("second", {"alternateSecretKey": "first"}), ("second", {})]
+            steps = [
+                ("first", {"alternateSecretKey": "second"}),
+                ("second", {"alternateSecretKey": "first"}),
+                ("second", {}),
+            ]
             for name, (secret, other) in zip(brokers.all_nodes, steps, strict=True):
                 set_secrets(secret, **other)
                 brokers.are_old.add(name)

@@ -210,7 +210,13 @@ def scrape(cluster):
     authority = {"ca_file": str(cluster.folder / "cluster/tls/ca.crt")}
     names = [of("broker-a", FIRST), of("broker-b", SECOND)]
     user = {"username": "admin", "password": cluster.environment["RAFTMQ_SECRET_KEY"]}
-    return {"job_name": "raftmq", "scheme": "https", "tls_config": authority, "basic_auth": user, "static_configs": names}
+    return {
+        "job_name": "raftmq",
+        "scheme": "https",
+        "tls_config": authority,
+        "basic_auth": user,
+        "static_configs": names,
+    }
 
 
 def sign_in(page, cluster):

@@ -172,7 +172,9 @@ def test_a_lane_is_not_closed_because_its_wider_grpc_canary_has_stopped(tmp_path
         with sdks.running_driver("sdk52", tmp_path, endpoints=endpoints, timeout=20) as driver:
             old = driver.consumer("push", "Orders", "billing", filter="paid")
             driver.consumer("push", "Orders", "billing_gray", filter="paid || refunded").do("close")
-            e2e.await_that("the canary to leave", SOON, lambda: not cluster.result("group show billing_gray")["members"])
+            e2e.await_that(
+                "the canary to leave", SOON, lambda: not cluster.result("group show billing_gray")["members"]
+            )
             assert "Release the base first" in cluster.run("lane close billing_gray", 1).stderr
             driver.consumer("push", "Orders", "billing", filter="paid || refunded")
             old.do("close")

@@ -176,10 +176,10 @@ def test_lag_traces_and_the_console_agree_on_the_owner():
 
         assert e2e.await_that("the trace", SOON, outcomes)["g"] == "It belongs to the lane gray."
         assert "No consumer" in outcomes()["gray"]
-        for path, words in [("/groups", "lane of g"), ("/group?name=gray", "env=gray"), ("/group?name=g", ">gray<")]:
+        for path, shown in [("/groups", "lane of g"), ("/group?name=gray", "env=gray"), ("/group?name=g", ">gray<")]:
             connection = http.client.HTTPConnection(client.node["httpAddress"], timeout=SOON)
             connection.request("GET", path)
-            assert words in connection.getresponse().read().decode()
+            assert shown in connection.getresponse().read().decode()
 
 
 def test_a_lane_and_its_base_count_their_own_messages_while_that_is_cheap():
