@@ -77,7 +77,7 @@ def shrink(checks, cluster):
 def run(checks):
     with (
         e2e.temporary_folder() as bucket,
-        names.running(**configured.SECURED, archiveUrl=f"file://{bucket}") as cluster,
+        names.running(**configured.SECURED, archiveUrl=f"file://{bucket}", archiveAllowUnencrypted="true") as cluster,
     ):
         cluster.add("a", 3)
         cluster.run(f"topic create {ORDERED} --type fifo --queues 4")

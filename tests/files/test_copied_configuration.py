@@ -41,6 +41,7 @@ def elsewhere(tmp_path_factory):
     accounts.write_text("accounts:\n")
     settings = configured.SECURED | {"aclEnable": "true", "plainAclPath": accounts, "useTLS": "true"}
     settings |= {"archiveUrl": f"file://{folder}/archive", "archiveIntervalMillis": 200}
+    settings["archiveAllowUnencrypted"] = "true"
     settings["tls.client.trustCertPath"] = authority.cert
     for side in ("server", "client"):
         settings |= {f"tls.{side}.certPath": pair.cert, f"tls.{side}.keyPath": pair.key}

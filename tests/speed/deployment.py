@@ -28,6 +28,7 @@ class Deployment(Group):
             bucket = site.enter_context(s3.seaweedfs(site.scratch(), tls=True, idle=True))
             credentials = bucket.credentials_file(site.folder / "credentials")
             complete |= {"archiveUrl": bucket.url("production"), "archiveCredentialsPath": credentials}
+        complete["archiveAllowUnencrypted"] = "true"
         super().__init__(site, program, complete)
         brokers = self.brokers
         address = brokers.all_nodes[self.leader]["address"]

@@ -46,6 +46,8 @@ pub struct ArchiveConfig {
     pub interval_ms: u64,
     /// `archiveLabel`: tells this installation from its clones.
     pub label: Option<String>,
+    /// `archiveAllowUnencrypted`: the owner accepts that the bucket shows the secrets of users.
+    pub allows_unencrypted: bool,
 }
 
 /// The keys whose names start with `restore` (own keys).
@@ -94,6 +96,7 @@ impl Default for ArchiveConfig {
             },
             interval_ms: 5_000,
             label: None,
+            allows_unencrypted: false,
         }
     }
 }

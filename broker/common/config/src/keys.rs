@@ -258,6 +258,7 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
         row!("archiveUrl", archive.location.url),
         row!("archiveCredentialsPath", archive.location.credentials_path),
         row!("archiveEncryptionKeyPath", archive.location.key_path),
+        row!("archiveAllowUnencrypted", archive.allows_unencrypted),
         row!("archiveRetentionHours", archive.retention),
         row!("archiveIntervalMillis", archive.interval_ms),
         row!("archiveCompressionEnable", archive_compression_enable),

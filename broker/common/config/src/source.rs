@@ -24,6 +24,10 @@ const TRUSTED_NETWORKS: (&str, &str) = ("RAFTMQ_TRUSTED_NETWORKS", "trustedNetwo
 pub(super) const NAMESRV_VARIABLES: Variables = &[TRUSTED_NETWORKS];
 const BROKER_VARIABLES: Variables = &[
     TRUSTED_NETWORKS,
+    (
+        "RAFTMQ_ARCHIVE_ALLOW_UNENCRYPTED",
+        "archiveAllowUnencrypted",
+    ),
     ("RAFTMQ_PORTS_PUBLISHED", "portsPublished"),
     ("RAFTMQ_UNREAD_RETENTION", "unreadRetention"),
 ];

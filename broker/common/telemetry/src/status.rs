@@ -195,6 +195,9 @@ pub struct ArchiveStatus {
     pub gaps: u32,
     /// Why the last attempt to use the bucket failed; empty otherwise.
     pub problem: String,
+    /// Whether the bucket shows the secrets of users, without the consent of the owner.
+    #[serde(skip)]
+    pub exposes_secrets: bool,
 }
 
 #[cfg(any(test, feature = "testing"))]

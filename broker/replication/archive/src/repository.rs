@@ -200,6 +200,23 @@ impl Archive {
         Ok(keys)
     }
 
+    /// Returns the archives of the other broker names of this cluster at the same URL.
+    pub(crate) async fn of_cluster(&self) -> Result<Vec<Self>, ArchiveError> {
+        let Parts {
+            bucket,
+            location,
+            cluster,
+            broker,
+            ..
+        } = &*self.0;
+        let folders = bucket.folders(escaped(cluster)).await;
+        let folders = folders.map_err(self.failed("list", ".."))?;
+        let names = folders.iter().filter_map(|folder| unescaped(folder));
+        let others = names.filter(|name| name != broker);
+        let open = |name: String| Self::in_bucket(Arc::clone(bucket), location, cluster, &name);
+        Ok(others.map(open).collect())
+    }
+
     /// Returns the clusters and broker names that have an archive at the same URL.
     ///
     /// # Errors

@@ -278,6 +278,13 @@ fn check_archive(archive: &ArchiveStatus) -> Vec<Finding> {
         let message = format!("the archive is {} behind", span(archive.lag_ms / 1_000));
         findings.push(Finding::new(Cause::ArchiveLagging, message, advice));
     }
+    if archive.exposes_secrets {
+        findings.push(Finding::new(
+            Cause::ArchiveNotEncrypted,
+            "whoever can read the bucket of the archive has the secrets of the users",
+            "set archiveEncryptionKeyPath and replace those secrets, or accept it with archiveAllowUnencrypted=true",
+        ));
+    }
     if archive.gaps > 0 {
         let message = "the archive lacks a part of the log, because the disk was too full to wait for the upload";
         findings.push(Finding::new(

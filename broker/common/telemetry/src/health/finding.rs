@@ -86,6 +86,7 @@ impl Scope {
             | "ArchiveDamaged"
             | "ArchiveGap"
             | "ArchiveLagging"
+            | "ArchiveNotEncrypted"
             | "CatalogWaits"
             | "CertificateExpiring"
             | "CertificateLacksHost"
@@ -105,6 +106,7 @@ impl Scope {
 pub enum Cause {
     ArchiveGap,
     ArchiveLagging,
+    ArchiveNotEncrypted,
     BrokerNameDown,
     CatalogWaits,
     CertificateExpiring,

@@ -12,6 +12,7 @@ use crate::{
     error::ArchiveError,
     object::{Base, BranchPoint, Gap, Mark, Meta},
     outline::Outline,
+    repository::Archive,
     task::blocking,
     timeline::Timeline,
 };
@@ -120,9 +121,12 @@ impl Archiver {
         };
         let mut outline = match self.best(candidates, true).await? {
             Some(outline) => outline,
-            None => self.begin_timeline(formation, &salt).await?,
+            None => {
+                self.check_exposure().await?;
+                self.begin_timeline(formation, &salt).await?
+            }
         };
-        self.check_keys(&outline).await?;
+        check_keys(&self.archive, &outline).await?;
         *self.broken() = None;
         self.record_branches(&mut outline).await?;
         self.pass_open_gap(&mut outline).await?;
@@ -133,24 +137,23 @@ impl Archiver {
         Ok(outline)
     }
 
-    /// Fails unless the keys here open the newest slice. With other keys, or none, the timeline would go on in a way that no
-    /// single key file can read.
-    async fn check_keys(&self, outline: &Outline) -> Result<(), ArchiveError> {
-        let (id, end) = (
-            &outline.timeline.id,
-            outline.head.map_or(0, |head| head.at.physical),
-        );
-        if end == 0 {
+    /// Fails if a timeline would show the secrets of users, unless one of this cluster in the same bucket does so already.
+    async fn check_exposure(&self) -> Result<(), ArchiveError> {
+        if !self.exposes_secrets
+            || self.known.borrow().outline.is_some()
+            || is_readable(&self.archive).await?
+        {
             return Ok(());
         }
-        let Some(slice) = self.archive.slices(id, end - 1..end).await?.pop() else {
-            return Ok(());
-        };
-        match self.archive.read_slice(id, slice).await {
-            Err(error @ (ArchiveError::Settings(_) | ArchiveError::Bucket { .. })) => Err(error),
-            // Damage is for the scrub.
-            _ => Ok(()),
+        for archive in self.archive.of_cluster().await? {
+            if is_readable(&archive).await? {
+                return Ok(());
+            }
         }
+        let text = "a new archive needs a key, because the log contains the secrets of users: set archiveEncryptionKeyPath \
+                    or archiveAllowUnencrypted=true; in a RaftCluster, backup.encryptionKeySecretName or \
+                    backup.allowUnencrypted";
+        Err(ArchiveError::Settings(text.to_owned()))
     }
 
     /// Reports if somebody has deleted the timeline that this node knew.
@@ -263,6 +266,42 @@ impl Archiver {
         }
         Ok(())
     }
+}
+
+/// Fails unless the keys of `archive` open the newest slice. With other keys, or none, the timeline would go on in a way that no
+/// single key file can read.
+async fn check_keys(archive: &Archive, outline: &Outline) -> Result<(), ArchiveError> {
+    let (id, end) = (
+        &outline.timeline.id,
+        outline.head.map_or(0, |head| head.at.physical),
+    );
+    if end == 0 {
+        return Ok(());
+    }
+    let Some(slice) = archive.slices(id, end - 1..end).await?.pop() else {
+        return Ok(());
+    };
+    match archive.read_slice(id, slice).await {
+        Err(error @ (ArchiveError::Settings(_) | ArchiveError::Bucket { .. })) => Err(error),
+        // Damage is for the scrub.
+        _ => Ok(()),
+    }
+}
+
+/// Whether the newest timeline that has any log can be read with the keys of `archive`.
+async fn is_readable(archive: &Archive) -> Result<bool, ArchiveError> {
+    let mut timelines = archive.timelines().await?;
+    timelines.sort_by_key(|timeline| timeline.created_ms);
+    for timeline in timelines.into_iter().rev() {
+        let outline = archive.outline(timeline).await?;
+        if outline.end().0 > 0 {
+            return match check_keys(archive, &outline).await {
+                Err(ArchiveError::Settings(_)) => Ok(false),
+                checked => checked.map(|()| true),
+            };
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the mark from which the log goes on after a base.

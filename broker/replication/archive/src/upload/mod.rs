@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join;
 use parking_lot::{Mutex, MutexGuard};
-use raftmq_config::BrokerConfig;
+use raftmq_config::{AuthMode, BrokerConfig};
 use raftmq_host::clock::Clock;
 use raftmq_replica::{machine::Machine, raft::Consensus};
 use raftmq_store::Boundary;
@@ -59,6 +59,8 @@ pub struct Archiver {
     retention_ms: u64,
     slice_bytes: u64,
     compresses: bool,
+    /// Whether uploads would show the secrets of users, without the consent of the owner.
+    exposes_secrets: bool,
     known: watch::Sender<Known>,
     /// A backup waits for the entries before this index.
     wanted: watch::Sender<u64>,
@@ -109,6 +111,9 @@ impl Archiver {
             retention_ms: settings.retention.ms,
             slice_bytes: SLICE_BYTES_MAX.min(machine.log().config().segment_bytes),
             compresses: config.archive_compression_enable,
+            exposes_secrets: config.auth.mode() != AuthMode::Open
+                && settings.location.key_path.is_none()
+                && !settings.allows_unencrypted,
             known: watch::Sender::new(Known {
                 current_ms: clock.now_ms(),
                 ..Known::default()
@@ -300,6 +305,7 @@ impl Archiver {
         }
         if let Some(outline) = &known.outline {
             status.timeline.clone_from(&outline.timeline.id);
+            status.exposes_secrets = self.exposes_secrets;
             status.gaps = u32::try_from(outline.gaps.len()).unwrap_or(u32::MAX);
             if let Some(window) = outline.windows().last() {
                 (status.restorable_from_ms, status.restorable_until_ms) =
