@@ -44,7 +44,7 @@ rbac:
   # Adds permissions for RaftMQ's resources to the default roles admin, edit and view.
   aggregateClusterRoles: true
 
-# Permission to get, create, update and delete Secrets, which spec.tls, spec.auth and RaftUsers need.
+# Permission to get, create, update and delete Secrets, which TLS and users need. A new RaftCluster has both.
 secrets:
   enabled: true
   # Only in these namespaces, which must exist. Defaults to all that are watched.

@@ -7,6 +7,7 @@ metadata:
 spec:
   storage:
     size: 100Gi
+  auth: {mode: Enforcing}       # restoreFrom needs a mode
   backup:
     url: s3://example-backups/raftmq?region=eu-central-1
     credentialsSecretName: bucket

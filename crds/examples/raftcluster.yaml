@@ -1,5 +1,5 @@
 # The smallest useful RaftCluster: three brokers of one group, each with a volume of 10 GiB from
-# the default storage class. Clients set namesrvAddr=orders-namesrv:9876.
+# the default storage class, and a user. An application finds its keys and addresses in the Secret orders-app.
 #
 #   kubectl apply -f raftcluster.yaml
 #   kubectl wait --for=condition=Ready raftcluster/orders --timeout=2m
@@ -22,7 +22,7 @@ spec:
   # image:
   #   name: registry.example/raftmq:0.7.0
   # tls: {}                    # clients must use TLS; see production.yaml
-  # auth: {}                   # clients must sign in
+  # auth: {mode: Disabled}     # clients need no user
   # deletionProtection: true   # it cannot be deleted
   # inheritedMetadata:         # for every object of the cluster
   #   labels: {cost-center: shop}
@@ -49,3 +49,15 @@ spec:
   #         resources:
   #           requests: {cpu: "1", memory: 2Gi}
   #           limits: {memory: 4Gi}
+---
+apiVersion: raftmq.io/v1alpha1
+kind: RaftUser
+metadata:
+  name: orders-app
+spec:
+  clusterRef:
+    name: orders
+  permissions:
+    - topics: ["*"]
+      groups: ["*"]
+      actions: [Pub, Sub]

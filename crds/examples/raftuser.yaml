@@ -1,5 +1,5 @@
 # A user of RaftCluster orders for an application that consumes order-events and sends invoices. Its credentials appear
-# in the Secret billing. Brokers check them if the RaftCluster has spec.auth.
+# in the Secret billing.
 #
 #   kubectl apply -f raftuser.yaml
 #   kubectl wait --for=condition=Ready raftuser/billing

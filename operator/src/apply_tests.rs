@@ -82,6 +82,7 @@ async fn a_refused_config_map_holds_back_only_the_stateful_set_of_its_group() {
     let mut objects = Vec::new();
     for group in &cluster.groups {
         let input = build::GroupInput {
+            template: None,
             id: group.clone(),
             members: vec![(group.pod(0), 1)],
             leader_ip: [10, 96, 0, 7].into(),

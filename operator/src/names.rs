@@ -69,6 +69,10 @@ pub(crate) const ANNOTATION_LEADER_PORT: &str = "raftmq.io/leader-port";
 pub(crate) const ANNOTATION_TLS: &str = "raftmq.io/tls";
 /// Annotation of a pod and its template: `true` if the broker has the inner user.
 pub(crate) const ANNOTATION_AUTH: &str = "raftmq.io/auth";
+/// Annotation of a claim: the mode of TLS with which its data is served.
+pub(crate) const ANNOTATION_TLS_MODE: &str = "raftmq.io/tls-mode";
+/// Annotation of a claim: the same for authentication.
+pub(crate) const ANNOTATION_AUTH_MODE: &str = "raftmq.io/auth-mode";
 /// Annotation of the ConfigMap with the node ids: revision of the Secrets, so that kubelets are made to refresh them.
 pub(crate) const ANNOTATION_SECRETS: &str = "raftmq.io/secrets";
 /// Annotation of a `RaftCluster`: each new value renews the certificates from the operator's CA.

@@ -36,7 +36,7 @@ use crate::{
     metrics::Metrics,
     observe::{World, diagnose},
     owner::Owner,
-    plan::{Failure, Input, Notice, Plan, Step, plan, plan_invalid},
+    plan::{Failure, Input, Notice, Plan, Step, fill_modes, plan, plan_invalid},
     refusals::Refusals,
     restores::Restores,
     secrets::SecretStore,
@@ -354,9 +354,7 @@ async fn pass(
             // An earlier resource may have had the same name.
             let uid = cluster.metadata.uid.as_ref();
             let Some(mut last) = last.filter(|last| Some(&last.owner.uid) == uid) else {
-                let mut plan = plan_invalid(&invalid, before, generation, now);
-                plan.status.operator = Some(context.owner.me().to_owned());
-                report(guarded, cluster, before, &plan, context).await?;
+                refuse(guarded, cluster, before, &invalid, context).await?;
                 return Ok(Action::await_change());
             };
             // A mistake elsewhere must not keep a person from pausing. Nor may it release what a pause has held back.
@@ -371,6 +369,13 @@ async fn pass(
     if is_early || world.diagnostics.holds() {
         return Ok(Action::requeue(UNKNOWN_AGAIN));
     }
+    let valid = match fill_modes(valid, before, &world) {
+        Ok(valid) => valid,
+        Err(invalid) => {
+            refuse(guarded, cluster, before, &invalid, context).await?;
+            return Ok(Action::await_change());
+        }
+    };
     stranded::note(&context.topics.client, &context.caches, &valid, &mut world).await;
     context.calm.note(&valid, &mut world);
     let diagnostics = world.diagnostics.clone();
@@ -398,6 +403,20 @@ async fn pass(
         Some(error) => Err(error.into()),
         None => Ok(Action::requeue(plan.again)),
     }
+}
+
+/// Reports a specification from which no objects can be built.
+async fn refuse(
+    guarded: &Guarded,
+    cluster: &RaftCluster,
+    before: &RaftClusterStatus,
+    invalid: &Invalid,
+    context: &Context,
+) -> Result<(), ReconcileError> {
+    let generation = cluster.metadata.generation;
+    let mut plan = plan_invalid(invalid, before, generation, Timestamp::now());
+    plan.status.operator = Some(context.owner.me().to_owned());
+    report(guarded, cluster, before, &plan, context).await
 }
 
 /// The Event about a resource of another installation. An operator that may only read its own namespaces cannot see

@@ -20,7 +20,7 @@ use thiserror::Error;
 
 pub(crate) use self::{
     nulls::{is_null, without_needed_nulls},
-    security::Requests,
+    security::{Requests, check as check_security},
 };
 use crate::{
     crd::{
@@ -31,6 +31,7 @@ use crate::{
         FOLLOW_FILES, GroupId, HOSTS_PATH, HOSTS_VOLUME, KEEPER_CONTAINER, KEEPER_PATH,
         KEEPER_VOLUME, NODES_PATH, NODES_VOLUME,
     },
+    plan::Filled,
 };
 
 /// The operator's values for fields that a resource leaves open.
@@ -71,6 +72,8 @@ pub(crate) struct ValidCluster {
     /// The stages of TLS and authentication for which objects are built. The plan takes them from the status.
     pub(crate) security: Option<SecurityStatus>,
     pub(crate) requests: Requests,
+    /// Added by [`crate::plan::fill_modes`].
+    pub(crate) filled: Filled,
 }
 
 impl ValidCluster {
@@ -109,7 +112,7 @@ pub(crate) struct Invalid {
     pub(crate) message: String,
 }
 
-fn invalid(field: &str, message: impl Into<String>) -> Invalid {
+pub(crate) fn invalid(field: &str, message: impl Into<String>) -> Invalid {
     Invalid {
         field: field.to_owned(),
         message: message.into(),
@@ -156,7 +159,7 @@ pub(crate) fn validate(
     };
     let former = removed(cluster)?.into_iter().map(id);
     let pod_override = pod_override(spec.pod_template.as_ref())?;
-    security::check(cluster, &pod_override)?;
+    check_security(&name, &spec, &pod_override)?;
     archive::check(&spec, &pod_override)?;
     let valid = ValidCluster {
         groups: spec.groups.iter().map(|group| id(&group.name)).collect(),
@@ -171,6 +174,7 @@ pub(crate) fn validate(
         pod_override,
         security: None,
         requests: Requests::of(cluster),
+        filled: Filled::default(),
         generation: metadata.generation,
         owner,
         namespace,

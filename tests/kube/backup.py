@@ -50,7 +50,7 @@ UNREAD = list(range(CONSUMED, SENT))
 def manifest(bucket, namespace, name, **spec):
     """Returns everything that a cluster with an archive needs, for one `kubectl apply`."""
     backup = {"url": bucket.url("mq"), "credentialsSecretName": "bucket", "encryptionKeySecretName": "keys"}
-    cluster = {"storage": {"size": "1Gi"}, "backup": backup, "restoreFrom": {"ifPresent": True}, **spec}
+    cluster = {"storage": {"size": "1Gi"}, "backup": backup, "restoreFrom": {"ifPresent": True}, **mq.OPEN, **spec}
     of_cluster = {"clusterRef": {"name": name}}
     ours = "raftmq.io/v1alpha1"
     items = [

@@ -44,7 +44,7 @@ GET_TOPIC_CONFIG, GET_GROUP_CONFIGS = 351, 201
 # Unit: seconds.
 SETTLE_TIMEOUT, DRAIN_TIMEOUT = 90, 240
 ARCHIVE = {
-    "backup": {"url": "file:///archive"},
+    "backup": {"url": "file:///archive", "allowUnencrypted": True},
     "podTemplate": {
         "spec": {
             "volumes": [{"name": "archive", "persistentVolumeClaim": {"claimName": "archive"}}],

@@ -132,7 +132,7 @@ def apply_example():
     """Applies the unmodified example and waits for it; returns (name, namespace, seconds)."""
     begin = time.monotonic()
     mq.kubectl("apply", f"--filename={EXAMPLE}")
-    made = json.loads(mq.kubectl("get", f"--filename={EXAMPLE}", "--output=json"))
+    made, user = json.loads(mq.kubectl("get", f"--filename={EXAMPLE}", "--output=json"))["items"]
     name, namespace = made["metadata"]["name"], made["metadata"]["namespace"]
     wait = ["wait", "--for=condition=Ready", f"raftcluster/{name}", "--namespace", namespace]
     try:
@@ -141,7 +141,9 @@ def apply_example():
         shown = mq.kubectl("describe", "raft", name, "--namespace", namespace)
         pods = mq.kubectl("describe", "pods", "--namespace", namespace)
         raise e2e.Broken(f"{error}\n{shown}\n{pods[-6000:]}") from error
-    return name, namespace, time.monotonic() - begin
+    seconds = time.monotonic() - begin
+    mq.kubectl("wait", "--for=condition=Ready", f"raftuser/{user['metadata']['name']}", "--timeout=60s")
+    return name, namespace, seconds
 
 
 def try_it(checks, begin):
@@ -258,15 +260,17 @@ def pods(namespace):
 
 def remove(checks):
     """Uninstalls the chart while the example exists, then deletes the example."""
-    made = json.loads(mq.kubectl("get", f"--filename={EXAMPLE}", "--output=json"))
+    made, user = json.loads(mq.kubectl("get", f"--filename={EXAMPLE}", "--output=json"))["items"]
     namespace = made["metadata"]["namespace"]
     before = pods(namespace)
+    # As the chart's notes say, because it has a finalizer.
+    mq.kubectl("delete", "raftuser", user["metadata"]["name"], "--timeout=60s")
     helm("uninstall", RELEASE, "--namespace", operators.NAMESPACE, "--wait")
     e2e.await_that("the operators to be gone", mq.GONE_TIMEOUT, lambda: not operators.Installed().pods())
     kept = mq.kubectl("get", "crd", "raftclusters.raftmq.io", "--output=name").strip()
     checks.check(kept != "", "helm uninstall keeps the definition of RaftCluster")
     checks.check(pods(namespace) == before, "helm uninstall leaves the brokers alone", pods(namespace))
-    mq.kubectl("delete", f"--filename={EXAMPLE}", "--timeout=60s")
+    mq.kubectl("delete", f"--filename={EXAMPLE}", "--ignore-not-found", "--timeout=60s")
 
     def is_gone():
         return not json.loads(mq.kubectl("get", "pods", "--namespace", namespace, "--output=json"))["items"]

@@ -71,7 +71,7 @@ def make(client, namespace, name):
         "apiVersion": "raftmq.io/v1alpha1",
         "kind": "RaftCluster",
         "metadata": {"name": name, "namespace": namespace},
-        "spec": {"hibernate": True, "storage": {"size": "1Gi"}},
+        "spec": {**mq.OPEN, "hibernate": True, "storage": {"size": "1Gi"}},
     }
     client.apply(path_of(namespace, name), body)
 

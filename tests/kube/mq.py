@@ -51,6 +51,10 @@ def helm(*arguments: object) -> str:
     return done.stdout
 
 
+# For clusters whose clients have no user.
+OPEN = {"tls": {"mode": "Disabled"}, "auth": {"mode": "Disabled"}}
+
+
 class RaftCluster:
     """A RaftCluster, identified by namespace and name."""
 
@@ -60,8 +64,8 @@ class RaftCluster:
         self.name = name
         self.path = f"{RESOURCES}/{namespace}/raftclusters/{name}"
 
-    def make(self, groups=("broker-a",), replicas=3, spec=None):
-        """Creates the resource, and its namespace with the strictest pod security level."""
+    def make(self, groups=("broker-a",), replicas=3, spec=None, modes=OPEN):
+        """Creates the resource, and its namespace with the strictest pod security level. `spec` overrides `modes`."""
         make_namespace(self.client, self.namespace)
         body = {
             "apiVersion": "raftmq.io/v1alpha1",
@@ -71,6 +75,7 @@ class RaftCluster:
                 "replicas": replicas,
                 "groups": [{"name": group} for group in groups],
                 "storage": {"size": "1Gi"},
+                **modes,
                 **(spec or {}),
             },
         }

@@ -14,6 +14,7 @@ import sys
 import time
 from unittest import mock
 
+import default_modes
 import mq
 import operators
 import traffic as loads
@@ -33,7 +34,8 @@ def run(checks):
         define_as_released()
         operators.install_image(upgrade.EARLIER, operators.binary("RAFTMQ_RELEASED_BINARY"))
         mq.delete_namespace(mq.api.Api(), NAMESPACE)
-        cluster = mq.RaftCluster(NAMESPACE, "orders").make(spec={"image": {"name": upgrade.EARLIER}}).await_ready()
+        cluster = mq.RaftCluster(NAMESPACE, "orders").make(spec={"image": {"name": upgrade.EARLIER}}, modes={})
+        cluster.await_ready()
         with loads.traffic(cluster, "upgraded", "--small" not in sys.argv) as traffic:
             before = pod_ids(cluster)
             operators.define()
@@ -50,6 +52,7 @@ def run(checks):
             checks.check(len(new_ones) == 3, "all brokers are of this release", upgrade.images(cluster))
             print(f"{len(traffic.failures())} sends failed after the client's own retries")
             traffic.check_nothing_lost(checks)
+        default_modes.judge_open(checks, cluster)
         mq.delete_namespace(cluster.client, NAMESPACE)
 
 

@@ -110,7 +110,10 @@ def run(checks):
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bucket"}}
         secret["stringData"] = bucket.credentials
         running.client.apply(f"/api/v1/namespaces/{NAMESPACE}/secrets/bucket", secret)
-        spec = {"auth": {}, "backup": {"url": bucket.url("mq"), "credentialsSecretName": "bucket"}}
+        spec = {
+            "auth": {},
+            "backup": {"url": bucket.url("mq"), "credentialsSecretName": "bucket", "allowUnencrypted": True},
+        }
         cluster = mq.RaftCluster(NAMESPACE, "orders").make(["a"], spec=spec).await_ready(CHANGE_TIMEOUT)
         sizes = {"readQueueNums": 4, "writeQueueNums": 4}
         topic = Resource(cluster, "RaftTopic", ORDERED, **sizes, attributes={"message.type": "FIFO"}).await_reason()

@@ -20,6 +20,7 @@ BED = [
     pytest.param("certificates_and_modes.py", marks=pytest.mark.operator),
     pytest.param("moves.py single", marks=pytest.mark.operator),
     pytest.param("backup.py disaster", marks=pytest.mark.operator),
+    "default_modes.py",
     "changes.py",
     "moves.py class slaves full killed",
     "dead_node.py",

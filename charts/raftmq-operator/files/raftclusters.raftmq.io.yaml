@@ -55,7 +55,7 @@ spec:
                 description: Before it stops a broker or changes the template of its pod, the operator checks that Kubernetes will admit the new pod. Set it to false only where a rule refuses the operator's dry run, but not the pods of StatefulSets.
                 type: boolean
               auth:
-                description: Users and permissions. `{}` refuses every request without a user that may make it. A running cluster gets there step by step.
+                description: Users and permissions. `{}` refuses every request without a user that may make it. A running cluster gets there step by step. When absent, a new cluster has mode `Enforcing`, and one with volumes keeps its mode.
                 nullable: true
                 properties:
                   mode:
@@ -71,6 +71,9 @@ spec:
                 description: Continuous backup to object storage, from which the cluster can be restored to any moment. The archive stays when the RaftCluster is deleted. A change restarts the brokers, one after the other.
                 nullable: true
                 properties:
+                  allowUnencrypted:
+                    description: Archives without a key, although whoever can read the bucket then has the secrets of the users.
+                    type: boolean
                   credentialsSecretName:
                     description: Secret with the credentials for the bucket, under names such as `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Its `ca.crt` is trusted for the endpoint. When absent, the brokers use the workload identity of their ServiceAccount. A change of its content does not restart brokers.
                     maxLength: 253
@@ -78,7 +81,7 @@ spec:
                     nullable: true
                     type: string
                   encryptionKeySecretName:
-                    description: 'Secret whose entry `keys` has one key of 32 bytes in base64 on each line. The first encrypts, and all decrypt. Keep a copy outside of Kubernetes: nothing can be restored without it. When absent, the archive is not encrypted.'
+                    description: 'Secret whose entry `keys` has one key of 32 bytes in base64 on each line. The first encrypts, and all decrypt. Keep a copy outside of Kubernetes: nothing can be restored without it. A cluster with users begins no archive without it, unless `allowUnencrypted` is true.'
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -220,7 +223,7 @@ spec:
                       - message: host must be a name or an address without a port, such as mq.example
                         rule: self.matches('^[-A-Za-z0-9.]+$') || self.matches('^([0-9A-Fa-f]{0,4}:){2,8}[0-9A-Fa-f]{0,4}$')
                     loadBalancerSourceRanges:
-                      description: Address ranges from which a load balancer accepts clients, such as `192.0.2.0/24`. When absent, it accepts all; without `auth`, so do the brokers.
+                      description: Address ranges from which a load balancer accepts clients, such as `192.0.2.0/24`. When absent, it accepts all; without users, so do the brokers.
                       items:
                         maxLength: 64
                         minLength: 1
@@ -358,7 +361,7 @@ spec:
                       - message: host must be a name or an address without a port, such as mq.example or {group}.mq.example
                         rule: self.matches('^([-A-Za-z0-9.]|[{]group[}])+$') || self.matches('^([0-9A-Fa-f]{0,4}:){2,8}[0-9A-Fa-f]{0,4}$')
                     loadBalancerSourceRanges:
-                      description: Address ranges from which a load balancer accepts clients, such as `192.0.2.0/24`. When absent, it accepts all; without `auth`, so do the brokers.
+                      description: Address ranges from which a load balancer accepts clients, such as `192.0.2.0/24`. When absent, it accepts all; without users, so do the brokers.
                       items:
                         maxLength: 64
                         minLength: 1
@@ -781,7 +784,7 @@ spec:
                     - message: host must be a name or an address without a port, such as mq.example
                       rule: self.matches('^[-A-Za-z0-9.]+$') || self.matches('^([0-9A-Fa-f]{0,4}:){2,8}[0-9A-Fa-f]{0,4}$')
                   loadBalancerSourceRanges:
-                    description: Address ranges from which a load balancer accepts clients, such as `192.0.2.0/24`. When absent, it accepts all; without `auth`, so do the brokers.
+                    description: Address ranges from which a load balancer accepts clients, such as `192.0.2.0/24`. When absent, it accepts all; without users, so do the brokers.
                     items:
                       maxLength: 64
                       minLength: 1
@@ -860,7 +863,7 @@ spec:
                 - size
                 type: object
               tls:
-                description: TLS for clients and between brokers. `{}` requires it, with certificates that the operator issues and renews; applications find the CA in the ConfigMap `NAME-ca`. A running cluster gets there step by step.
+                description: TLS for clients and between brokers. `{}` requires it, with certificates that the operator issues and renews; applications find the CA in the ConfigMap `NAME-ca`. A running cluster gets there step by step. When absent, a new cluster has mode `Permissive`, and one with volumes keeps its mode.
                 nullable: true
                 properties:
                   caOverlapSeconds:
@@ -935,7 +938,7 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: Ready, Available, Progressing, Degraded, ConfigApplied, Paused; with `tls` or `auth` also SecurityApplied, with `backup` also Archiving, and with `restoreFrom` also Restored.
+                description: Ready, Available, Progressing, Degraded, ConfigApplied, Paused; unless `tls` and `auth` are Disabled also SecurityApplied, with `backup` also Archiving, and with `restoreFrom` also Restored.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -109,6 +109,9 @@ pub(super) fn equip(pod: &mut PodTemplateSpec, cluster: &ValidCluster, group: &G
             mount_secret(pod, volume, secret);
         }
     }
+    if cluster.spec.backup.iter().any(|one| one.allow_unencrypted) {
+        super::pod::set_variable(pod, "RAFTMQ_ARCHIVE_ALLOW_UNENCRYPTED", "true");
+    }
     if let Some(source) = restore_source(cluster, group) {
         let metadata = pod.metadata.get_or_insert_default();
         let annotations = metadata.annotations.get_or_insert_default();

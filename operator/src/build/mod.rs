@@ -52,6 +52,8 @@ pub(crate) struct GroupInput {
     pub(crate) claim_size: Option<Quantity>,
     /// The rest of that template.
     pub(crate) claim_settings: Option<ClaimSettings>,
+    /// Hash of the pod template of the existing StatefulSet.
+    pub(crate) template: Option<String>,
     /// `externalListeners` of each pod; empty without external listeners.
     pub(crate) external: BTreeMap<String, String>,
     /// The pod whose broker continues as the only member, and the incarnation of its data folder.

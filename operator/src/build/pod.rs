@@ -163,19 +163,27 @@ fn container(cluster: &ValidCluster, group: &GroupId) -> Container {
     }
 }
 
-fn variables() -> Vec<EnvVar> {
-    let fixed = |name: &str, value: &str| EnvVar {
+fn fixed(name: &str, value: &str) -> EnvVar {
+    EnvVar {
         name: name.to_owned(),
         value: Some(value.to_owned()),
         ..EnvVar::default()
-    };
+    }
+}
+
+/// Gives the broker a variable. Unlike a key, that is not refused by a release that does not know it.
+pub(super) fn set_variable(pod: &mut PodTemplateSpec, name: &str, value: &str) {
+    let containers = &mut pod.spec.get_or_insert_default().containers;
+    if let Some(broker) = containers.first_mut() {
+        broker.env.get_or_insert_default().push(fixed(name, value));
+    }
+}
+
+fn variables() -> Vec<EnvVar> {
     vec![
         from_field("POD_NAME", "metadata.name"),
         from_field("POD_IP", "status.podIP"),
         fixed(FOLLOW_FILES, "true"),
-        // Pods can have public addresses. These are no keys, because release 0.6.0 would refuse those.
-        fixed("RAFTMQ_TRUSTED_NETWORKS", "0.0.0.0/0;::/0"),
-        fixed("RAFTMQ_PORTS_PUBLISHED", "true"),
         hosts_variable(),
     ]
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{
-    ConfigMap, EnvVar, PodTemplateSpec, SecretVolumeSource, Volume, VolumeMount,
+    ConfigMap, PodTemplateSpec, SecretVolumeSource, Volume, VolumeMount,
 };
 use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::json;
@@ -155,11 +155,7 @@ fn add(
         .get_or_insert_default()
         .extend(["-c".to_owned(), format!("{NODES_PATH}/{file}")]);
     for (name, value) in variables {
-        broker.env.get_or_insert_default().push(EnvVar {
-            name: (*name).to_owned(),
-            value: Some(value.clone()),
-            ..EnvVar::default()
-        });
+        super::pod::set_variable(pod, name, value);
     }
     for (volume, secret) in secrets {
         mount_secret(pod, volume, secret);

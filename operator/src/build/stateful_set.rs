@@ -13,7 +13,8 @@ use serde_json::json;
 
 use super::{ClaimSettings, GroupInput, archive, group_metadata, hash_of, nulls, pod, security};
 use crate::crd::WhenScaled;
-use crate::names::{ANNOTATION_RESOURCES, ANNOTATION_TEMPLATE};
+use crate::names::{ANNOTATION_RESOURCES, ANNOTATION_TEMPLATE, GroupId};
+use crate::observe::Origin;
 use crate::validate::ValidCluster;
 
 /// Number of old pod templates that are kept for `kubectl rollout history`.
@@ -27,18 +28,24 @@ pub(crate) fn stateful_set(
     config: &ConfigMap,
 ) -> StatefulSet {
     let config = config.metadata.name.clone().unwrap_or_default();
-    let mut template = pod::template(cluster, &group.id, config);
-    security::secure(&mut template, cluster, &group.id);
-    archive::equip(&mut template, cluster, &group.id);
-    let given = cluster.spec.pod_template.as_ref();
-    if let (Some(spec), Some(patch)) = (&mut template.spec, given.and_then(|one| one.spec.as_ref()))
+    let base = pod::template(cluster, &group.id, config);
+    let mut template = completed(base.clone(), cluster, &group.id);
+    // Pods can have public addresses. No broker restarts for this alone, so it waits for another change.
+    if Origin::of(
+        template
+            .metadata
+            .get_or_insert_default()
+            .annotations
+            .as_ref(),
+    )
+    .template
+        != group.template
     {
-        nulls::remove(spec, patch);
+        template = base;
+        pod::set_variable(&mut template, "RAFTMQ_TRUSTED_NETWORKS", "0.0.0.0/0;::/0");
+        pod::set_variable(&mut template, "RAFTMQ_PORTS_PUBLISHED", "true");
+        template = completed(template, cluster, &group.id);
     }
-    template.merge_from(cluster.pod_override.clone());
-    let inherited = &cluster.spec.inherited_metadata;
-    inherited.add_to_template(template.metadata.get_or_insert_default());
-    note_origin(&mut template);
     // Both are set in one write, so that hibernation never deletes a volume.
     let (pods, when_scaled) = if cluster.spec.hibernate {
         (0, WhenScaled::Retain)
@@ -69,6 +76,26 @@ pub(crate) fn stateful_set(
         },
         ..StatefulSet::default()
     }
+}
+
+/// Adds the Secrets and what the specification says about pods.
+fn completed(
+    mut template: PodTemplateSpec,
+    cluster: &ValidCluster,
+    group: &GroupId,
+) -> PodTemplateSpec {
+    security::secure(&mut template, cluster, group);
+    archive::equip(&mut template, cluster, group);
+    let given = cluster.spec.pod_template.as_ref();
+    if let (Some(spec), Some(patch)) = (&mut template.spec, given.and_then(|one| one.spec.as_ref()))
+    {
+        nulls::remove(spec, patch);
+    }
+    template.merge_from(cluster.pod_override.clone());
+    let inherited = &cluster.spec.inherited_metadata;
+    inherited.add_to_template(template.metadata.get_or_insert_default());
+    note_origin(&mut template);
+    template
 }
 
 /// Annotates a template with the resources of its containers and a hash of everything else. Pods carry both

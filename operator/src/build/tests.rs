@@ -26,6 +26,7 @@ fn two_groups() -> ValidCluster {
 fn input(cluster: &ValidCluster, at: usize) -> GroupInput {
     let id = cluster.groups[at].clone();
     GroupInput {
+        template: None,
         members: (0..cluster.spec.replicas)
             .map(|ordinal| id.pod(ordinal))
             .zip(1..)
@@ -473,11 +474,12 @@ fn a_pod_template_is_merged_by_name() {
         .collect();
     let own = ["POD_NAME", "POD_IP", "RAFTMQ_FOLLOW_FILES"];
     assert_eq!(variables[..3], own);
+    let trust = ["RAFTMQ_TRUSTED_NETWORKS", "RAFTMQ_PORTS_PUBLISHED"];
+    assert_eq!(variables[4..6], trust);
     assert_eq!(
-        variables[3..5],
-        ["RAFTMQ_TRUSTED_NETWORKS", "RAFTMQ_PORTS_PUBLISHED"]
+        [variables[3], variables[6]],
+        ["RAFTMQ_HOSTS_FILE", "RAFTMQ_LOG"]
     );
-    assert_eq!(variables[5..], ["RAFTMQ_HOSTS_FILE", "RAFTMQ_LOG"]);
     assert!(
         broker
             .args

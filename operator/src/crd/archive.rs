@@ -36,11 +36,15 @@ pub(crate) struct Backup {
     pub(crate) credentials_secret_name: Option<String>,
 
     /// Secret whose entry `keys` has one key of 32 bytes in base64 on each line. The first encrypts, and all decrypt.
-    /// Keep a copy outside of Kubernetes: nothing can be restored without it. When absent, the archive is not
-    /// encrypted.
+    /// Keep a copy outside of Kubernetes: nothing can be restored without it. A cluster with users begins
+    /// no archive without it, unless `allowUnencrypted` is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) encryption_key_secret_name: Option<String>,
+
+    /// Archives without a key, although whoever can read the bucket then has the secrets of the users.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) allow_unencrypted: bool,
 
     /// How far back a restore can go. Backups are kept for as long as they say. Unit: hours.
     #[serde(default = "default_retention_hours")]

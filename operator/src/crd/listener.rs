@@ -55,7 +55,7 @@ pub(crate) struct Listener {
     pub(crate) host: Option<String>,
 
     /// Address ranges from which a load balancer accepts clients, such as `192.0.2.0/24`. When absent, it accepts all;
-    /// without `auth`, so do the brokers.
+    /// without users, so do the brokers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = SOURCE_RANGES_MAX), inner(length(min = 1, max = 64)))]
     pub(crate) load_balancer_source_ranges: Vec<String>,
@@ -99,7 +99,7 @@ pub(crate) struct GrpcListener {
     pub(crate) host: Option<String>,
 
     /// Address ranges from which a load balancer accepts clients, such as `192.0.2.0/24`. When absent, it accepts all;
-    /// without `auth`, so do the brokers.
+    /// without users, so do the brokers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = SOURCE_RANGES_MAX), inner(length(min = 1, max = 64)))]
     pub(crate) load_balancer_source_ranges: Vec<String>,
@@ -133,7 +133,7 @@ pub(crate) struct SharedListener {
     pub(crate) host: Option<String>,
 
     /// Address ranges from which a load balancer accepts clients, such as `192.0.2.0/24`. When absent, it accepts all;
-    /// without `auth`, so do the brokers.
+    /// without users, so do the brokers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = SOURCE_RANGES_MAX), inner(length(min = 1, max = 64)))]
     pub(crate) load_balancer_source_ranges: Vec<String>,

@@ -285,13 +285,14 @@ pub(crate) struct RaftClusterSpec {
     pub(crate) network_policy: Option<NetworkAccess>,
 
     /// TLS for clients and between brokers. `{}` requires it, with certificates that the operator issues and renews;
-    /// applications find the CA in the ConfigMap `NAME-ca`. A running cluster gets there step by step.
+    /// applications find the CA in the ConfigMap `NAME-ca`. A running cluster gets there step by step. When absent, a
+    /// new cluster has mode `Permissive`, and one with volumes keeps its mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::one_certificate_source())]
     pub(crate) tls: Option<Tls>,
 
     /// Users and permissions. `{}` refuses every request without a user that may make it. A running cluster gets there
-    /// step by step.
+    /// step by step. When absent, a new cluster has mode `Enforcing`, and one with volumes keeps its mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) auth: Option<Auth>,
 

@@ -48,6 +48,21 @@ pub(crate) struct Tls {
     pub(crate) ca_overlap_seconds: u32,
 }
 
+impl Tls {
+    /// Returns this mode, with the defaults of all other fields.
+    #[must_use]
+    pub(crate) fn of(mode: TlsMode) -> Self {
+        Self {
+            mode,
+            secret_name: None,
+            issuer_ref: None,
+            extra_names: Vec::new(),
+            client_ca_secret_name: None,
+            ca_overlap_seconds: default_overlap(),
+        }
+    }
+}
+
 /// Whether clients must use TLS.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum TlsMode {

@@ -67,7 +67,7 @@ pub(crate) struct RaftClusterStatus {
     /// How far TLS and authentication are turned on; absent without them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) security: Option<SecurityStatus>,
-    /// Ready, Available, Progressing, Degraded, ConfigApplied, Paused; with `tls` or `auth` also SecurityApplied, with
+    /// Ready, Available, Progressing, Degraded, ConfigApplied, Paused; unless `tls` and `auth` are Disabled also SecurityApplied, with
     /// `backup` also Archiving, and with `restoreFrom` also Restored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".to_owned()]))]

@@ -46,7 +46,10 @@ fn definitions_fit_into_an_annotation() {
 #[test]
 fn the_examples_are_resources_of_these_definitions() {
     let example = read("crds/examples/raftcluster.yaml");
-    let example: RaftCluster = serde_yaml::from_str(&example).unwrap();
+    let (example, application) = example.split_once("\n---\n").unwrap();
+    let example: RaftCluster = serde_yaml::from_str(example).unwrap();
+    let application: RaftUser = serde_yaml::from_str(application).unwrap();
+    assert_eq!(application.spec.cluster_ref.name, example.name_any());
     assert!(example.metadata.name.is_some());
     assert_eq!(example.spec.replicas, 3);
     let production = read("crds/examples/production.yaml");

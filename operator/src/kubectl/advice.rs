@@ -8,7 +8,8 @@ use super::seen::Operator;
 use crate::crd::DrainPhase;
 
 /// Reasons of conditions that need a decision by the user. The message explains the choice.
-const DECISIONS: [&str; 15] = [
+const DECISIONS: [&str; 16] = [
+    "AuthModeNeeded",
     "AwaitingImport",
     "DiskLost",
     "FormerMember",

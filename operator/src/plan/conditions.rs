@@ -8,7 +8,7 @@
 //! | Degraded | a broker is unreachable, behind, without its data or has a problem; or a name is taken |
 //! | ConfigApplied | every broker runs with the newest specification |
 //! | Paused | `spec.paused` |
-//! | SecurityApplied | `spec.tls` and `spec.auth` are in force, and nothing is being rotated; absent without them |
+//! | SecurityApplied | `spec.tls` and `spec.auth` are in force, and nothing is being rotated; absent if both are `Disabled` |
 //! | Spread | the members of each group run on different nodes; absent for single brokers, and no part of Ready |
 //! | Archiving | the archive of every group keeps up; absent without `spec.backup`, and no part of Ready |
 //! | Restored | the groups were formed from the archive; absent without `spec.restoreFrom`, and no part of Ready |
@@ -45,7 +45,7 @@ pub(super) const INVALID: &str = "InvalidSpec";
 /// Reason of conditions when objects of the cluster cannot be watched.
 pub(crate) const WATCH_FAILING: &str = "WatchFailing";
 
-/// The condition that only clusters with TLS or authentication have.
+/// The condition that a cluster has unless its owner has turned off TLS and authentication.
 pub(super) const SECURITY_APPLIED: &str = "SecurityApplied";
 
 /// The condition that only clusters with an archive have, and its reason while it is true.
@@ -317,18 +317,17 @@ fn ready(mut obstacles: Vec<Cause>) -> Verdict {
 }
 
 fn security_applied(security: &Security) -> Option<Verdict> {
-    let status = security.status.as_ref()?;
-    let message = format!(
-        "TLS is {:?} and authentication is {:?}",
-        status.tls, status.auth
-    );
-    let applied = verdict(SECURITY_APPLIED, ConditionStatus::True, "Applied", message);
+    let applied = security.status.as_ref().map(|status| {
+        let (tls, auth) = (status.tls, status.auth);
+        let message = format!("TLS is {tls:?} and authentication is {auth:?}");
+        verdict(SECURITY_APPLIED, ConditionStatus::True, "Applied", message)
+    });
     from_findings(
         SECURITY_APPLIED,
         ConditionStatus::False,
         &security.findings(),
     )
-    .or(Some(applied))
+    .or(applied)
 }
 
 fn archiving(groups: &[Assessment]) -> Verdict {
@@ -360,7 +359,7 @@ pub(super) fn still_judged(
     security: &Security,
 ) -> Vec<Condition> {
     let is_judged = |one: &&Condition| match one.type_.as_str() {
-        SECURITY_APPLIED => security.status.is_some(),
+        SECURITY_APPLIED => security.status.is_some() || security.open.is_some(),
         SPREAD => is_replicated(cluster),
         ARCHIVING => cluster.spec.backup.is_some(),
         restore::RESTORED => cluster.spec.restore_from.is_some(),

@@ -62,6 +62,7 @@ pub(crate) use self::{
     notices::Notice,
     objects::other_owner,
     removal::{Leftover, LeftoverKind},
+    security::{Filled, fill as fill_modes},
     step::Step,
 };
 use self::{
@@ -317,6 +318,7 @@ fn further(
     steps.extend(claims::look(cluster, world));
     steps.extend(terms::look(cluster, world, groups));
     steps.extend(lookups::label(cluster, world, groups));
+    steps.extend(security::mark_claim(cluster, world));
     Further {
         steps,
         progress,

@@ -13,7 +13,7 @@ use super::moving::{MOVING, TOO_SMALL};
 use super::recovery::{NOT_ACCEPTED, QUORUM_LOST, RECOVERING, VOLUMES_COPIED};
 use super::removal::REMOVING;
 use super::roll::{RESIZING, ROLLING, STOPPED};
-use super::security::{CHANGING, ROTATING};
+use super::security::{CHANGING, OPEN, ROTATING};
 use super::slaves::{MASTER_DOWN, PROMOTING};
 use super::spread::SPREAD;
 use super::terms::LATER_LEADER_AWAY;
@@ -124,6 +124,8 @@ pub(super) fn between(before: &RaftClusterStatus, after: &RaftClusterStatus) -> 
     if let Some(condition) = became(SECURITY_APPLIED, "False").filter(is_work) {
         notices.push(normal(&condition.reason, condition.message.clone()));
     }
+    let open = became(SECURITY_APPLIED, "False").filter(|one| one.reason == OPEN);
+    notices.extend(open.map(|one| warning(OPEN, one.message.clone())));
     let shared = became(SPREAD, "False");
     notices.extend(shared.map(|one| warning(&one.reason, one.message.clone())));
     let is_fault = |one: &&Condition| archive::FAULTS.contains(&one.reason.as_str());

@@ -77,6 +77,7 @@ pub(super) fn desired(
             pods: assessment.pods,
             claim_settings: set_of(world, group).map(|set| set.claim_settings.clone()),
             claim_size: set_of(world, group).and_then(|set| set.claim_size.clone()),
+            template: set_of(world, group).and_then(|set| set.origin.template.clone()),
             external: listeners::of_pods(cluster, group, world, recorded, assessment.pods),
             survivor: recorded.and_then(survivor),
             restorer: recorded.and_then(|status| restorer(cluster, status)),

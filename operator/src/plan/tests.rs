@@ -4,6 +4,7 @@ mod access;
 mod archive;
 mod balance;
 mod claims;
+mod default_modes;
 mod diagnostics;
 mod drain;
 mod hibernation;

@@ -1,5 +1,5 @@
 //! Reads and writes Secrets, each by its name. The operator may neither list nor watch them, and reads none of a
-//! cluster without `spec.tls` and `spec.auth`. Of those for an archive it only asks whether they exist.
+//! cluster without TLS and users. Of those for an archive it only asks whether they exist.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,7 +18,7 @@ use super::{Data, SecretWrite, Stored, is_intact, mounted};
 use crate::{
     apply::{API_TIMEOUT, ApplyError, answered},
     build::{archive_secrets, cluster_metadata, security::certificate_resource},
-    crd::{RaftClusterStatus, SecurityStatus},
+    crd::{AuthMode, RaftClusterStatus, SecurityStatus, TlsMode},
     names,
     observe::World,
     validate::ValidCluster,
@@ -59,13 +59,15 @@ impl SecretStore {
         world: &mut World,
     ) {
         let (spec, status) = (&cluster.spec, status.security.as_ref());
-        let own = mounted(
-            cluster,
-            spec.tls.is_some() || status.is_some_and(SecurityStatus::has_tls),
-            spec.auth.is_some() || status.is_some_and(SecurityStatus::has_auth),
-        );
+        let has_tls = spec.tls.iter().any(|tls| tls.mode != TlsMode::Disabled)
+            || status.is_some_and(SecurityStatus::has_tls);
+        let has_auth = spec
+            .auth
+            .is_some_and(|auth| auth.mode != AuthMode::Disabled)
+            || status.is_some_and(SecurityStatus::has_auth);
+        let own = mounted(cluster, has_tls, has_auth);
         let mut wanted = own.clone();
-        if let Some(tls) = &spec.tls {
+        if let Some(tls) = spec.tls.as_ref().filter(|_| has_tls) {
             wanted.push(names::ca(&cluster.name));
             wanted.extend(tls.secret_name.clone());
             wanted.extend(tls.client_ca_secret_name.clone());

@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 
 use super::{Invalid, invalid};
 use crate::crd::rules::{AUTH_CONFIG_KEYS, TLS_CONFIG_KEYS};
-use crate::crd::{RaftCluster, Tls};
+use crate::crd::{RaftCluster, RaftClusterSpec, Tls};
 use crate::names::{
     self, ANNOTATION_RENEW, ANNOTATION_ROTATE_CA, ANNOTATION_ROTATE_CREDENTIALS, AUTH_VOLUME,
     CONTAINER, PEER_TLS_VOLUME, TLS_VOLUME, secret_path,
@@ -40,8 +40,11 @@ impl Requests {
     }
 }
 
-pub(super) fn check(cluster: &RaftCluster, pod: &PodTemplateSpec) -> Result<(), Invalid> {
-    let spec = &cluster.spec;
+pub(crate) fn check(
+    name: &str,
+    spec: &RaftClusterSpec,
+    pod: &PodTemplateSpec,
+) -> Result<(), Invalid> {
     for (key, value) in &spec.config {
         let key = key.as_str();
         let message = if spec.tls.is_some() && TLS_CONFIG_KEYS.contains(&key) {
@@ -56,7 +59,7 @@ pub(super) fn check(cluster: &RaftCluster, pod: &PodTemplateSpec) -> Result<(), 
         return Err(invalid(&format!("spec.config.{key}"), message));
     }
     if let Some(tls) = &spec.tls {
-        check_tls(&cluster.name_any(), tls)?;
+        check_tls(name, tls)?;
     }
     if spec.tls.is_some() || spec.auth.is_some() {
         check_secret_volumes(pod, &[TLS_VOLUME, PEER_TLS_VOLUME, AUTH_VOLUME])?;

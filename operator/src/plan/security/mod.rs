@@ -4,11 +4,12 @@
 //! - S2. Brokers are at most one stage apart in the direction that could separate them (`stages`).
 //! - S3. A CA or a secret is used only after every broker accepts it, and dropped only after none uses it
 //!   (`certificates`, `credentials`).
-//! - S4. Only a mode in the specification lowers `Enforcing`; a missing field, status or Secret does not.
+//! - S4. Only a mode in the specification lowers a stage; a missing field, status or Secret does not (`defaults`).
 //! - S5. Pods mount only Secrets of the operator, into which it copies what it has checked (`sources`).
 
 mod certificates;
 mod credentials;
+mod defaults;
 mod reports;
 mod sources;
 mod stages;
@@ -17,6 +18,8 @@ use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
 
+pub(crate) use self::defaults::{Filled, fill};
+pub(super) use self::defaults::{OPEN, mark_claim};
 use super::conditions::SECURITY_APPLIED;
 use super::group::Finding;
 use super::notices::{Notice, warning};
@@ -48,6 +51,8 @@ pub(super) struct Security {
     pub(super) objects: Vec<Desired>,
     /// What needs a person.
     pub(super) problems: Vec<Finding>,
+    /// That the cluster has no users although nobody has chosen that. It stays Ready.
+    pub(super) open: Option<Finding>,
     /// Why the modes are not in force yet.
     pub(super) changing: Option<Finding>,
     /// Work that does not affect clients.
@@ -91,6 +96,7 @@ impl Security {
             .iter()
             .chain(&self.changing)
             .chain(&self.rotating)
+            .chain(&self.open)
             .collect()
     }
 
@@ -99,7 +105,7 @@ impl Security {
         match self.status {
             None => Duration::MAX,
             Some(_) if !self.writes.is_empty() => AFTER_WRITE,
-            Some(_) if self.findings().is_empty() => WHILE_SETTLED,
+            Some(_) if self.findings().iter().all(|one| one.reason == OPEN) => WHILE_SETTLED,
             Some(_) => WHILE_BUSY,
         }
     }
@@ -115,6 +121,13 @@ struct Pass<'a> {
 }
 
 pub(super) fn look(input: Input<'_>) -> Result<Security, serde_json::Error> {
+    let (mut security, filled) = (apply_modes(input)?, &input.cluster.filled);
+    security.open = filled.warning();
+    security.problems.extend(filled.problem());
+    Ok(security)
+}
+
+fn apply_modes(input: Input<'_>) -> Result<Security, serde_json::Error> {
     let Input {
         cluster,
         world,
@@ -160,10 +173,10 @@ pub(super) fn look(input: Input<'_>) -> Result<Security, serde_json::Error> {
     }
     let needed = mounted(cluster, pass.status.has_tls(), pass.status.has_auth());
     pass.plan.lacks_secrets = needed.iter().any(|name| pass.intact(name).is_none());
-    let was_changing =
-        input.status.conditions.iter().any(|one| {
-            one.type_ == SECURITY_APPLIED && one.status != "True" && one.reason != ROTATING
-        });
+    let was_changing = input.status.conditions.iter().any(|one| {
+        let is_aside = [ROTATING, OPEN].contains(&one.reason.as_str());
+        one.type_ == SECURITY_APPLIED && one.status != "True" && !is_aside
+    });
     stages::look(
         &mut pass,
         !spec.paused && input.invalid.is_none(),
@@ -191,10 +204,11 @@ impl<'a> Pass<'a> {
             .map(Result::as_ref)
             .transpose();
         found.map_err(|why| {
-            finding(
-                "SecretUnreadable",
-                format!("Secret {name} cannot be read: {why}"),
-            )
+            let message = format!(
+                "Secret {name} cannot be read: {why}; the operator needs Secrets unless spec.tls.mode and spec.auth.mode \
+                 are Disabled"
+            );
+            finding("SecretUnreadable", message)
         })
     }
 

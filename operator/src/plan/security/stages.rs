@@ -5,12 +5,14 @@ use super::reports::{self, Report, Unconfirmed};
 use super::{CHANGING, Pass, finding};
 use crate::build::security::tls_modes;
 use crate::crd::{AuthMode, SecurityStatus, TlsMode, TlsStage};
+use crate::names::{ANNOTATION_AUTH_MODE, ANNOTATION_TLS_MODE};
 use crate::observe::{Secured, World};
 use crate::validate::ValidCluster;
 
 /// The stages of TLS or of authentication.
-trait Stage: Copy + Ord + 'static {
-    const FIELD: &'static str;
+pub(super) trait Stage: Copy + Ord + std::fmt::Debug + 'static {
+    /// The annotation of claims that has its name.
+    const MARK: &'static str;
     const OFF: Self;
     const ENFORCING: Self;
     /// From `OFF` to `ENFORCING`.
@@ -21,6 +23,10 @@ trait Stage: Copy + Ord + 'static {
     fn is_mounted(secured: Secured) -> bool;
     /// Whether a broker with the Secrets reports this stage.
     fn is_shown(self, report: &Report<'_>) -> bool;
+
+    fn name(self) -> String {
+        format!("{self:?}")
+    }
 
     fn up(self) -> Self {
         Self::ALL
@@ -48,7 +54,7 @@ trait Stage: Copy + Ord + 'static {
 }
 
 impl Stage for TlsStage {
-    const FIELD: &'static str = "spec.tls";
+    const MARK: &'static str = ANNOTATION_TLS_MODE;
     const OFF: Self = Self::Disabled;
     const ENFORCING: Self = Self::Enforcing;
     const ALL: &'static [Self] = &[
@@ -77,7 +83,7 @@ impl Stage for TlsStage {
 }
 
 impl Stage for AuthMode {
-    const FIELD: &'static str = "spec.auth";
+    const MARK: &'static str = ANNOTATION_AUTH_MODE;
     const OFF: Self = Self::Disabled;
     const ENFORCING: Self = Self::Enforcing;
     const ALL: &'static [Self] = &[Self::Disabled, Self::Audit, Self::Enforcing];
@@ -182,18 +188,8 @@ pub(super) fn look(pass: &mut Pass<'_>, may_move: bool, was_changing: bool) {
     pass.plan.behind.extend(waiting.pods);
 }
 
-fn goal<S: Stage>(pass: &mut Pass<'_>, stage: S) -> S {
-    match S::wanted(pass.cluster) {
-        None if stage == S::ENFORCING => {
-            let message = format!(
-                "{} is gone, but the brokers keep enforcing it: put it back, with mode Disabled to turn it off",
-                S::FIELD
-            );
-            pass.plan.problems.push(finding("StillEnforcing", message));
-            stage
-        }
-        wanted => wanted.unwrap_or(S::OFF),
-    }
+fn goal<S: Stage>(pass: &Pass<'_>, stage: S) -> S {
+    S::wanted(pass.cluster).unwrap_or(stage)
 }
 
 fn next<S: Stage>(pass: &Pass<'_>, reports: &[Report<'_>], stage: S, goal: S) -> S {

@@ -197,7 +197,7 @@ impl Model {
             ..
         } = self;
         plan(Input {
-            cluster,
+            cluster: &fill_modes(cluster.clone(), status, world).unwrap(),
             invalid: None,
             status,
             world,

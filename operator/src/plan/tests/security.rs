@@ -95,12 +95,12 @@ fn a_change_of_mind_at_any_point_separates_no_brokers() {
 
 #[test]
 fn neither_a_lost_status_nor_a_lost_field_opens_a_cluster() {
-    for (fields, reason) in [(both(), "Applied"), (json!({}), "StillEnforcing")] {
+    for fields in [both(), json!({})] {
         let mut model = Model::new(both());
         model.status.security = None;
         model.specify(fields);
         assert!(!model.advance(), "a broker got other files");
-        model.ends_in(reason, "nforcing");
+        model.ends_in("Applied", ENFORCING);
     }
 }
 
