@@ -315,6 +315,8 @@ class Story:
         def unless(is_over):
             return [] if is_over else [shop.cluster.condition("Progressing")["message"]]
 
+        # Nobody reads these messages, and the drain would wait for them.
+        shop.command(f"topic purge {DOOR} --broker {name} --yes")
         shop.apply(drained=name)
         expect("the drain", lambda: unless(phases()[name] == "Drained"), DRAIN_TIMEOUT)
         shop.groups.remove(name)
