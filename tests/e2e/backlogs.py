@@ -117,22 +117,33 @@ def unread_topic(checks, broker, client):
     send(client, "Orders", b"next")
 
 
+def returned(client, group, offset, delay_level):
+    """Returns whether the broker takes a message of Orders back, and commits it if so."""
+    address = client.pull(group, "Orders", offset)[0].physical_offset
+    is_taken = client.call(SEND_BACK, {"group": group, "offset": address, "delayLevel": delay_level})[0]["code"] == 0
+    if is_taken:
+        client.commit(group, "Orders", offset + 1)
+    return is_taken
+
+
 def dead_letters(checks, broker, client):
+    kept = []
+
     def give_up(offset):
-        client.send_back("G", client.pull("G", "Orders", offset)[0], delay_level=-1)
-        client.commit("G", "Orders", offset + 1)
+        if kept or not returned(client, "G", offset, -1):
+            kept.append(offset)
 
     client.topic("Other")
     stored, remark = fill(client, "Orders", after_each=give_up)
     checks.check("of dead letters" in remark, "dead letters stop the topics of their group", remark)
     send(client, "Other", b"of another group")
-    checks.check(count_from(client, "%DLQ%G") == stored, "all dead letters stay")
+    checks.check(count_from(client, "%DLQ%G") == stored - len(kept), "all dead letters stay")
     assert command(broker, "topic", "purge", "%DLQ%G", "--yes").returncode == 0
     send(client, "Orders", b"next")
 
 
-def failing_groups(checks, _, client):
-    """Each of four groups would copy the backlog into its retries, which is more than the volume holds."""
+def fail_all(checks, client, what, delay_level):
+    """Each of four groups would copy the backlog, which is more than the volume holds. Returns how far they come."""
     offsets, sent = dict.fromkeys("ABCD", 0), VOLUMEFUL * 3 // 10
     for group in offsets:
         client.group(group)
@@ -140,15 +151,28 @@ def failing_groups(checks, _, client):
     client.send("Orders", *[LARGE] * sent)
     for offset in range(sent):
         for group in [group for group, own in offsets.items() if own == offset]:
-            address = client.pull(group, "Orders", offset)[0].physical_offset
-            if client.call(SEND_BACK, {"group": group, "offset": address, "delayLevel": 4})[0]["code"] == 0:
-                offsets[group] += 1
-                client.commit(group, "Orders", offsets[group])
+            offsets[group] += returned(client, group, offset, delay_level)
             time.sleep(PAUSE)
-    checks.check(min(offsets.values()) < sent, "retries that would fill the disk are refused", offsets)
+    checks.check(min(offsets.values()) < sent, f"{what} that would fill the disk are refused", offsets)
     send(client, "Busy", b"of another group")
     rests = [count_from(client, "Orders", offset) == sent - offset for offset in offsets.values()]
-    checks.check(all(rests), "their messages stay in the topic", rests)
+    checks.check(all(rests), f"the messages of refused {what} stay in the topic", rests)
+    return offsets, sent
+
+
+def groups_give_up(checks, broker, client):
+    offsets, sent = fail_all(checks, client, "dead letters", -1)
+    for group, count in offsets.items():
+        client.commit(group, "Orders", sent)
+        done = command(broker, "group", "redrive", group, "--yes")
+        redriven = count_from(client, f"%RETRY%{group}")
+        checks.check(redriven == count, f"the dead letters of {group} can be redriven", (redriven, count, done.stderr))
+        client.commit(group, f"%RETRY%{group}", count)
+    send(client, "Orders", b"next")
+
+
+def failing_groups(checks, _, client):
+    offsets, sent = fail_all(checks, client, "retries", 4)
 
     def consume_retries():
         counts = {group: remoting.queue_bounds(client.node["address"], f"%RETRY%{group}", 0)[1] for group in offsets}
@@ -217,7 +241,7 @@ def try_case(checks, case, broker):
 
 
 def run(checks):
-    cases = (stopped_group, unread_topic, dead_letters, failing_groups, timers, rare_matches, broadcast)
+    cases = (stopped_group, unread_topic, dead_letters, failing_groups, groups_give_up, timers, rare_matches, broadcast)
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = []
         for case in cases:

@@ -141,18 +141,21 @@ fn survey(
 
 /// Returns the topics whose sends make a backlog grow.
 fn feeding(machine: &Machine, trouble: &BacklogTrouble) -> Vec<String> {
-    let mut topics = match (trouble.kind, trouble.topic.strip_prefix(DLQ_PREFIX)) {
-        (_, Some(group)) => lag::topics_of(machine, group),
-        (BacklogKind::Retries, _) => lag::topics_of(machine, &trouble.group),
-        (BacklogKind::Delayed, _) => Vec::from([SCHEDULE_TOPIC, TIMER_TOPIC].map(str::to_owned)),
+    let failing = match (trouble.kind, trouble.topic.strip_prefix(DLQ_PREFIX)) {
+        (_, Some(group)) => Some(group),
+        (BacklogKind::Retries, _) => Some(trouble.group.as_str()),
+        _ => None,
+    };
+    let mut topics = match (failing, trouble.kind) {
+        (Some(group), _) => lag::topics_of(machine, group),
+        (_, BacklogKind::Delayed) => Vec::from([SCHEDULE_TOPIC, TIMER_TOPIC].map(str::to_owned)),
         _ => vec![trouble.topic.clone()],
     };
     // Only consumers send there.
     topics.retain(|topic| !is_retry_topic(topic) && !is_dlq_topic(topic));
-    // Each failing group copies a topic's backlog into its retries. Together they would leave no room to deliver those.
-    if trouble.kind == BacklogKind::Retries {
-        topics.push(retry_topic(&trouble.group));
-    }
+    // Each failing group copies a topic's backlog into its retries or dead letters. Together they would leave no room to
+    // deliver those.
+    topics.extend(failing.map(retry_topic));
     topics
 }
 

@@ -12,7 +12,7 @@ pub struct Outlook {
     /// The most urgent first.
     pub troubles: Vec<BacklogTrouble>,
     /// The topics that take no sends, each with the reason. Delayed and transactional sends are listed under the system
-    /// topics in which they wait, and the first retries of a group under its retry topic.
+    /// topics in which they wait, and what a group returns under its retry topic.
     pub refused: BTreeMap<String, BacklogTrouble>,
 }
 
@@ -32,8 +32,8 @@ impl Backlogs {
         self.outlook.load().refused.get(topic).cloned()
     }
 
-    /// Whether a message of a topic that a group has failed must wait where it is, because the group has all the retries that
-    /// it may have. A retry that fails again takes no further space for long.
+    /// Whether a message of a topic that a group has failed must wait where it is, because the group has all the retries or
+    /// dead letters that it may have. A retry that fails again takes no further space for long.
     pub fn holds_back_retry(&self, group: &str, topic: &str) -> bool {
         let refused = &self.outlook.load().refused;
         !refused.is_empty() && !is_retry_topic(topic) && refused.contains_key(&retry_topic(group))

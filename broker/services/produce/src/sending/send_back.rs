@@ -59,8 +59,7 @@ impl ProduceService {
         };
         let to_read = Permission::topic(Action::Subscribe, guard);
         request.caller().require(to_read)?;
-        let is_held = request.redelivery != Redelivery::Never
-            && node.backlogs.holds_back_retry(group_name, &message.topic);
+        let is_held = node.backlogs.holds_back_retry(group_name, &message.topic);
         if is_held || !node.accepts_progress(message.body.len()) {
             // RocketMQ's wording when its store refuses a message; the consumer keeps it.
             return Err(Error::new(
