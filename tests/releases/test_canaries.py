@@ -171,7 +171,9 @@ def test_a_lane_is_not_closed_because_its_wider_grpc_canary_has_stopped(tmp_path
         endpoints = cluster["a"].all_nodes["n1"]["grpcAddress"]
         with sdks.running_driver("sdk52", tmp_path, endpoints=endpoints, timeout=20) as driver:
             old = driver.consumer("push", "Orders", "billing", filter="paid")
-            driver.consumer("push", "Orders", "billing_gray", filter="paid || refunded").do("close")
+            canary = driver.consumer("push", "Orders", "billing_gray", filter="paid || refunded")
+            e2e.await_that("the canary to be listed", SOON, lambda: cluster.result("lane list")[0]["members"] == 1)
+            canary.do("close")
             e2e.await_that(
                 "the canary to leave", SOON, lambda: not cluster.result("group show billing_gray")["members"]
             )

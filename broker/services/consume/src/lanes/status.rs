@@ -93,6 +93,8 @@ impl LaneService {
             .is_some_and(|one| !one.consume_enable);
         status.opened_ms = Some(lane.opened.time_ms);
         status.members = self.clients.consumers_of(&lane.group).await;
+        let over_grpc = self.clients.sessions().grpc_consumer_ids(&lane.group);
+        status.members.extend(over_grpc);
         self.count(lane, deadline, &mut status).await?;
         let (machine, lane) = (Arc::clone(&node.machine), lane.clone());
         let rest = move || {

@@ -411,6 +411,16 @@ impl Sessions {
         ids
     }
 
+    /// Returns the client ids of the gRPC members of a consumer group.
+    #[must_use]
+    pub fn grpc_consumer_ids(&self, group: &str) -> Vec<String> {
+        self.with_group(group, |group| {
+            let members = group.clients.values().filter(|client| client.is_grpc());
+            members.map(|client| client.client_id.clone()).collect()
+        })
+        .unwrap_or_default()
+    }
+
     /// Returns the newest subscription to `topic` among the remoting members of a consumer group.
     #[must_use]
     pub fn subscription(&self, group: &str, topic: &str) -> Option<SubscriptionData> {
