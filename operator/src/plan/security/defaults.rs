@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::finding;
 use super::stages::{Stage, workloads};
+use crate::crd::rules::TLS_CONFIG_KEYS;
 use crate::crd::{Auth, AuthMode, RaftClusterStatus, Tls, TlsMode, TlsStage};
 use crate::names;
 use crate::observe::{ClaimFacts, World};
@@ -70,7 +71,8 @@ pub(crate) fn fill(
     } else {
         (TlsStage::Permissive, Ok(AuthMode::Enforcing))
     };
-    if cluster.spec.tls.is_none() {
+    let is_set = |key: &&str| cluster.spec.config.contains_key(*key);
+    if cluster.spec.tls.is_none() && !TLS_CONFIG_KEYS.iter().any(is_set) {
         cluster.spec.tls = match tls {
             TlsStage::Disabled => None,
             TlsStage::Offered | TlsStage::Permissive => Some(Tls::of(TlsMode::Permissive)),
