@@ -8,7 +8,7 @@ use std::{
 
 use raftmq_host::clock::parse_rfc3339;
 
-use super::{ConfigError, Properties, Report, field::Field, read};
+use super::{AuthMode, BrokerConfig, ConfigError, Properties, Report, field::Field, read};
 
 const MS_PER_HOUR: u64 = 3_600_000;
 /// Longest `archiveLabel`. Unit: bytes.
@@ -111,6 +111,18 @@ impl ArchiveConfig {
             let text = format!("archiveLabel must be one line of at most {LABEL_BYTES_MAX} bytes");
             report.problem("archiveLabel", text);
         }
+    }
+}
+
+impl BrokerConfig {
+    /// Whether the archive would show the secrets of users, without the consent of the owner.
+    #[must_use]
+    pub fn archive_exposes_secrets(&self) -> bool {
+        let location = &self.archive.location;
+        self.auth.mode() != AuthMode::Open
+            && location.url.is_some()
+            && location.key_path.is_none()
+            && !self.archive.allows_unencrypted
     }
 }
 

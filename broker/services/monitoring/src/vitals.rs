@@ -265,7 +265,7 @@ fn lost(kind: Waiter) -> Finding {
 
 fn check_archive(archive: &ArchiveStatus) -> Vec<Finding> {
     let (advice, mut findings) = (
-        "check the bucket, its credentials and the network",
+        "check the settings of the archive, the bucket, its credentials and the network",
         Vec::new(),
     );
     if !archive.problem.is_empty() {

@@ -28,6 +28,13 @@ pub(super) fn look(config: &BrokerConfig, keys: &Properties, is_remote: bool) ->
     paths.retain(|path| !path.is_empty());
     paths.sort_unstable();
     paths.dedup();
+    findings.extend(config.archive_exposes_secrets().then(|| {
+        Finding::warning(
+            "archive key",
+            "there is none, so no new archive begins, and an existing one shows the secrets of users",
+            "set archiveEncryptionKeyPath, or accept it with archiveAllowUnencrypted=true",
+        )
+    }));
     let key_path = config.archive.location.key_path.as_deref();
     if is_remote {
         let finding = "its certificates and the key of its archive were not checked";

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join;
 use parking_lot::{Mutex, MutexGuard};
-use raftmq_config::{AuthMode, BrokerConfig};
+use raftmq_config::BrokerConfig;
 use raftmq_host::clock::Clock;
 use raftmq_replica::{machine::Machine, raft::Consensus};
 use raftmq_store::Boundary;
@@ -111,9 +111,7 @@ impl Archiver {
             retention_ms: settings.retention.ms,
             slice_bytes: SLICE_BYTES_MAX.min(machine.log().config().segment_bytes),
             compresses: config.archive_compression_enable,
-            exposes_secrets: config.auth.mode() != AuthMode::Open
-                && settings.location.key_path.is_none()
-                && !settings.allows_unencrypted,
+            exposes_secrets: config.archive_exposes_secrets(),
             known: watch::Sender::new(Known {
                 current_ms: clock.now_ms(),
                 ..Known::default()
