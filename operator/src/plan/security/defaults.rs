@@ -67,12 +67,11 @@ pub(crate) fn fill(
         (tls.unwrap_or(TlsStage::Disabled), auth.ok_or(why))
     } else if cluster.spec.restore_from.is_some() {
         let why = "the data of spec.restoreFrom may have been used with users or without";
-        (TlsStage::Permissive, Err(why))
+        (first_tls(&cluster), Err(why))
     } else {
-        (TlsStage::Permissive, Ok(AuthMode::Enforcing))
+        (first_tls(&cluster), Ok(AuthMode::Enforcing))
     };
-    let is_set = |key: &&str| cluster.spec.config.contains_key(*key);
-    if cluster.spec.tls.is_none() && !TLS_CONFIG_KEYS.iter().any(is_set) {
+    if cluster.spec.tls.is_none() {
         cluster.spec.tls = match tls {
             TlsStage::Disabled => None,
             TlsStage::Offered | TlsStage::Permissive => Some(Tls::of(TlsMode::Permissive)),
@@ -92,6 +91,15 @@ pub(crate) fn fill(
     check_security(&cluster.name, &cluster.spec, &cluster.pod_override)?;
     cluster.filled.marks = [mark::<TlsStage>(&cluster), mark::<AuthMode>(&cluster)].into();
     Ok(cluster)
+}
+
+/// Keys for TLS in `spec.config` mean that the owner sets it up.
+fn first_tls(cluster: &ValidCluster) -> TlsStage {
+    let is_set = |key: &&str| cluster.spec.config.contains_key(*key);
+    match TLS_CONFIG_KEYS.iter().any(is_set) {
+        true => TlsStage::Disabled,
+        false => TlsStage::Permissive,
+    }
 }
 
 fn claims(world: &World) -> impl Iterator<Item = &ClaimFacts> {

@@ -51,9 +51,11 @@ fn volumes_of(cluster: &ValidCluster) -> World {
 fn a_new_cluster_has_users_and_keeps_them_when_it_is_created_again() {
     assert_eq!(modes(json!({}), &World::default()), CLOSED);
     let own_tls = json!({"config": {"useTLS": "true"}});
-    assert_eq!(modes(own_tls, &World::default()), (None, CLOSED.1));
+    assert_eq!(modes(own_tls.clone(), &World::default()), (None, CLOSED.1));
     let first = filled(json!({}), &World::default()).unwrap();
     assert_eq!(modes(json!({}), &volumes_of(&first)), CLOSED);
+    let refusal = filled(own_tls, &volumes_of(&first)).unwrap_err();
+    assert_eq!(refusal.field, "spec.config.useTLS");
 }
 
 #[test]

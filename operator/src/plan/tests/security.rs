@@ -248,8 +248,8 @@ fn a_bad_secret_of_the_user_is_named_and_reaches_no_broker() {
 #[test]
 fn a_new_cluster_has_no_pods_until_cert_manager_has_issued() {
     let name = "orders-issued-tls";
-    let mut model =
-        Model::new(json!({"tls": {"issuerRef": {"name": "company"}, "extraNames": ["192.0.2.1"]}}));
+    let tls = json!({"issuerRef": {"name": "company"}, "extraNames": ["192.0.2.1"]});
+    let mut model = Model::new(json!({"tls": tls, "auth": {}}));
     model.ends_in("CertificatePending", name);
     assert_eq!(
         model.child("Certificate", name)["spec"]["ipAddresses"],
