@@ -118,13 +118,15 @@ def test_a_group_goes_from_open_to_enforced_and_back():
         e2e.await_that("the end of the agreement", SOON, lambda: not any(map(is_agreed, stores(brokers))))
 
 
-def test_a_roll_from_the_last_release_and_a_rotation_lose_nothing(tmp_path):
+def test_a_roll_from_the_last_release_and_a_rotation_lose_nothing(tmp_path, monkeypatch):
     inner = tmp_path / "inner.json"
 
     def set_secrets(secret, **other):
         (tmp_path / "new").write_text(json.dumps({"accessKey": "inner", "secretKey": secret, **other}))
         (tmp_path / "new").rename(inner)
 
+    monkeypatch.setenv("RAFTMQ_ACCESS_KEY", configured.ROOT[0])
+    monkeypatch.setenv("RAFTMQ_SECRET_KEY", configured.ROOT[1])
     set_secrets("first")
     settings = {
         "authenticationEnabled": "true",

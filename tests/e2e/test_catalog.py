@@ -305,7 +305,8 @@ def test_an_owner_that_was_wiped_takes_nothing_away(others):
 
 @pytest.mark.parametrize("source", ["archive", "copy"])
 def test_an_owner_restored_to_yesterday_keeps_its_topic_and_revives_no_user(source, tmp_path):
-    with names.running("a", "b", **SECURED, archiveUrl=f"file://{tmp_path}") as cluster:
+    archive = {"archiveUrl": f"file://{tmp_path}", "archiveAllowUnencrypted": "true"}
+    with names.running("a", "b", **SECURED, **archive) as cluster:
         cluster.run("topic create T -q 1")
         cluster.run("topic create lost -q 1")
         leaver, a = cluster.user("leaver", "T"), cluster["a"]

@@ -70,7 +70,14 @@ def test_a_follower_passes_on_a_changed_filter(brokers, leader):
     subscribe(first, FILTERS["selector"])
     assert pull(connect(brokers, leader)) == (0, b"AA")
     subscribe(second, {"subString": "B", "codeSet": [ord("B")]}, version=1)
-    assert pull(connect(brokers, leader)) == (0, b"B")
+    first.socket.close()
+
+    def served():
+        # While the leader knows of members with both filters, it cannot tell which is the stranger's.
+        answer = pull(connect(brokers, leader))
+        return answer[0] != NO_SUBSCRIPTION and answer
+
+    assert e2e.await_that("a pull to be served", 10, served) == (0, b"B")
     assert connect(brokers, leader).call(DELETE_GROUP, {"groupName": "g"})[0]["code"] == 0
     assert pull(connect(brokers, leader)) == (NO_SUBSCRIPTION, b"")
 

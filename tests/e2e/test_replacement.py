@@ -18,7 +18,7 @@ def begin(cluster):
     (cluster.folder / "archive").mkdir()
     for machine in (1, 2, 3):
         with cluster.files[machine].open("a") as file:
-            file.write(f"archiveUrl=file://{cluster.folder}/archive\n")
+            file.write(f"archiveUrl=file://{cluster.folder}/archive\narchiveAllowUnencrypted=true\n")
     cluster.start(1, 2, 3)
     cluster.await_healthy(3)
     cluster.init(f"--add --broker-name broker-b --like {cluster.files[1]}", 4)
