@@ -252,7 +252,8 @@ def of_cluster(platform, failed_over):
         "Free space": dict.fromkeys(statuses, free_space()),
         "Replication lag in entries": behind,
         "Refused requests a second": {},
-        "Refused sign-ins in 5 minutes": {"prod orders root wrong_secret": 7},
+        # A scrape without a user names none.
+        "Refused sign-ins in 5 minutes": {"prod orders (others) wrong_secret": 7},
         "Refused by TLS in 5 minutes": {"prod orders handshake": about(2)},
         "gRPC: calls a second": Including({"prod orders QueryRoute": Between(0.99 * 40 / WINDOW, 1.4 * 43 / WINDOW)}),
         "gRPC: failed calls in 5 minutes": {"prod orders QueryRoute ILLEGAL_TOPIC": 3},

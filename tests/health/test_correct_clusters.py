@@ -98,7 +98,7 @@ def every_kind_of_message(cluster):
 
 
 def test_a_cluster_with_every_feature_and_listener_is_healthy(tmp_path):
-    with names.running(**configured.SECURED, **FEATURES) as cluster:
+    with names.running(**configured.SECURED, **FEATURES, archiveAllowUnencrypted="true") as cluster:
         ports = dict(zip(("n1", "n2", "n3"), configured.free_ports(3), strict=True))
         outside = f"127.0.0.1:{ports['n1']}"
         by_name = cluster.name_server.replace("127.0.0.1", "localhost")
