@@ -437,8 +437,9 @@ impl Appends {
 /// A node with a full disk then falls behind, because a failed write would end its process.
 async fn has_room(log: &CommitLog, reserve: u64, payloads: u64, unanswered: &Unanswered) -> bool {
     for _ in 0..ROOM_LOOKS_MAX {
-        // Those that Raft has not answered may not be written yet.
-        if payloads == 0 || room(log) >= reserve + payloads + unanswered.bytes() {
+        // Those that Raft has not answered may not be written yet. They count twice, because their index and the
+        // checkpoints take space before the last one is written. So fewer are in flight as the disk fills up.
+        if payloads == 0 || room(log) >= reserve + payloads + 2 * unanswered.bytes() {
             return true;
         }
         sleep(ROOM_PAUSE).await;
