@@ -12,7 +12,7 @@
 //! volume, and at least the size of the largest message or of a segment, whichever is smaller.
 //!
 //! Sends go on during the copies, and a run of segments that hold only backlog frees nothing for them. So an early copy is
-//! also due when the copies and those sends would come within half of the margin of `diskSpaceWarningLevelRatio`. It allows
+//! also due when the copies and those sends would come within the margin of `diskSpaceWarningLevelRatio`. It allows
 //! for one byte sent for each ten that are copied, which is the worst ratio at which anything is copied at all.
 //!
 //! No early copy is made if it would free too little (`is_worth_copying`), or if it does not fit any more. Sends must then
@@ -184,7 +184,7 @@ impl Headroom {
         let is_near = |headroom| node.disk.room_for_messages(log, headroom) < margin;
         // Passing `diskSpaceWarningLevelRatio` would stop the sends of all topics.
         let below_warning = node.disk.room_below_watermark(log);
-        let would_stop_sends = |growth| below_warning < growth + margin / 2;
+        let would_stop_sends = |growth| below_warning < growth + margin;
         let log_bytes = log.max_physical().saturating_sub(log.min_physical());
         // Sends go on until the next computation, so this test looks one more margin ahead.
         let most = headroom_upper_bound(node, &rolls);

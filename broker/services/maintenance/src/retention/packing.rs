@@ -229,11 +229,15 @@ fn next_packs(
         && all_bytes < step_bytes
         && let Some(next) = moves.last_mut()
     {
+        // Members with equal disks copy at the same time. One that repeated the work of another would purge late.
+        let (number, offsets) = (next.queue.number, next.offsets.clone());
+        let unpacked = machine.state().kept.unpacked(number, offsets, location);
+        next.offsets.start = unpacked.first().map_or(next.offsets.end, |gap| gap.start);
         let messages = read(machine, next, (full_bytes, filled_bytes.min(full_bytes)))?;
         let (queue, first) = (next.queue.clone(), next.offsets.start);
         next.offsets.start = next.offsets.end.min(first + messages.len() as u64);
         let needed_end = next.offsets.start;
-        // Without messages, the queue has been deleted or emptied meanwhile.
+        // Without messages, the queue has been deleted, emptied or copied meanwhile.
         if next.offsets.is_empty() || messages.is_empty() {
             moves.pop();
         }

@@ -2,8 +2,8 @@
 //!
 //! Raft can drop log entries only if a snapshot replaces them. So a purge ends at a roll point, a segment boundary with
 //! a checkpoint, and that checkpoint becomes the snapshot. Disks differ, so every broker decides for itself. A pass
-//! runs every 10 s (`CLEAN_INTERVAL`), or every 1 s (`FORCED_INTERVAL`) while unexpired or damaged segments must go. A pass
-//! that has only moved a backlog is followed by the next at once.
+//! runs every 10 s (`CLEAN_INTERVAL`), and as soon as a measurement of the disk says that unexpired segments must go. A pass
+//! that has only moved a backlog is followed by the next at once, and one that could not purge after 1 s (`RETRY_INTERVAL`).
 //!
 //! The base rules are RocketMQ's. A segment expires after `fileReservedTime`. Expired segments are purged in the hours
 //! of `deleteWhen`, above `diskMaxUsedSpaceRatio`, or at an administrator's request. Above
@@ -41,9 +41,8 @@ use crate::archive::ArchiveService;
 
 /// Interval between cleanups. RocketMQ's `cleanResourceInterval`, 10 s.
 const CLEAN_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval while unexpired segments have to be deleted. Each pass deletes one, while the writes that fill
-/// the disk go on.
-const FORCED_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval while unexpired or damaged segments have to be deleted, and cannot be.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Least interval between two leadership transfers because of a damaged consume queue: the other brokers may
 /// elect this broker again.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(600);
@@ -136,12 +135,11 @@ pub(super) async fn run(
 ) {
     let mut cleaned = Instant::now();
     let mut ages = Ages::default();
-    let (mut left, mut hurries) = (None, false);
+    let (mut left, mut next_pause) = (None, None);
     loop {
-        let pause = match std::mem::take(&mut hurries) {
-            true => Duration::ZERO,
-            false => node.until_tick(FORCED_INTERVAL),
-        };
+        // The copies of another member fill this disk much faster than sends do.
+        let pause = next_pause.take();
+        let pause = pause.unwrap_or_else(|| disk_space::interval(&node));
         let asked = tokio::select! {
             biased;
             () = asked.notified() => true,
@@ -169,7 +167,10 @@ pub(super) async fn run(
                 log.min_physical().saturating_sub(start),
                 log.max_physical().saturating_sub(end),
             );
-            hurries = is_forced && purged > 0 && written > purged / 2;
+            next_pause = match purged {
+                0 => Some(node.until_tick(RETRY_INTERVAL)),
+                _ => (is_forced && written > purged / 2).then_some(Duration::ZERO),
+            };
             transfer_if_index_damaged(&node, &mut left).await;
             cleaned = Instant::now();
         }
