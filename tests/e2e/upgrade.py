@@ -23,7 +23,7 @@ import remoting
 import transactions
 
 # The feature level to which this release raises a group.
-NEW_LEVEL = 23
+NEW_LEVEL = 24
 LOAD = {"rate": 400, "connections": 4, "in_flight": 1, "queues": 4}
 # Number of messages between two steps.
 MESSAGES = 200

@@ -13,7 +13,7 @@ import remoting
 
 UPDATE_CONFIG = 25
 # The feature level from which a broker serves, and the highest one.
-LEVEL_FLOOR, LEVEL_MAX = 18, 23
+LEVEL_FLOOR, LEVEL_MAX = 18, 24
 
 
 def earlier_broker(variable: str = "RAFTMQ_RELEASED_BINARY") -> str:

@@ -55,6 +55,7 @@ fn put_topic(topic: &str) -> api::PutTopicRequest {
 async fn topic(client: &mut AdminClient<Channel>, topic: &str) -> Option<api::TopicConfig> {
     let request = api::GetTopicRequest {
         topic: topic.to_owned(),
+        with_stopped_groups: false,
     };
     client.get_topic(request).await.unwrap().into_inner().config
 }

@@ -83,7 +83,7 @@ impl Default for RaftConfig {
             election_min_ms: 225,
             election_max_ms: 375,
             formation: GroupFormation::Peers,
-            feature_level_max: 23,
+            feature_level_max: 24,
         }
     }
 }

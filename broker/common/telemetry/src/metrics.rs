@@ -277,6 +277,17 @@ impl Metrics {
         }
     }
 
+    /// Records the lanes whose messages reach nobody.
+    pub fn set_forgotten_lanes(&self, troubles: &[crate::health::GroupTrouble]) {
+        let _guard = self.scrape.lock();
+        let lanes = &self.health.forgotten_lanes;
+        lanes.reset();
+        for one in troubles {
+            let messages = i64::try_from(one.messages).unwrap_or(i64::MAX);
+            lanes.with_label_values(&[&one.group]).add(messages);
+        }
+    }
+
     /// Records the backlogs that fill the disks.
     pub fn set_backlogs(&self, troubles: &[crate::health::BacklogTrouble]) {
         let _guard = self.scrape.lock();

@@ -27,6 +27,7 @@ use raftmq_maintenance::{
     },
     retention::GetUsage,
 };
+use raftmq_monitoring::ListGroupsOfTopic;
 use raftmq_node::{
     access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission, ViewCluster},
     error::{Cause, Error},
@@ -458,6 +459,13 @@ impl Admin {
         needed.map(Some).map_err(|error| self.change_error(error))
     }
 
+    /// Returns the consumer groups that have unconsumed messages in a topic and do not read it.
+    pub(crate) async fn stopped_groups(&self, topic: &str) -> Result<Vec<String>, AdminError> {
+        let asked = self.authorize(ListGroupsOfTopic { topic })?;
+        let groups = self.broker.services.monitoring.stopped_groups(asked).await;
+        groups.map_err(|error| self.change_error(error))
+    }
+
     /// Returns what a group has to do with lanes, like [`topic`](Self::topic).
     pub(crate) async fn view_lane(&self, group: &str) -> Result<LaneView, AdminError> {
         let get = self.authorize(GetGroup {
@@ -538,9 +546,16 @@ impl Admin {
     }
 
     /// Creates or replaces a user, if this node leads. Returns whether that changed anything.
-    pub(crate) async fn put_user(&self, user: User) -> Result<bool, AdminError> {
+    pub(crate) async fn put_user(
+        &self,
+        user: User,
+        keeps_secrets: bool,
+    ) -> Result<bool, AdminError> {
         let user = users::from_message(user).map_err(|error| AdminError::Invalid(error.0))?;
-        let asked = self.authorize(PutUser { user })?;
+        let asked = self.authorize(PutUser {
+            user,
+            keeps_secrets,
+        })?;
         let done = self.broker.services.users.put(asked).await;
         done.map_err(|error| self.user_error(error))
     }

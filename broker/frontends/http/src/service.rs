@@ -300,9 +300,9 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::PutUserRequest>,
     ) -> Result<Response<admin::PutUserResponse>, Status> {
         let ops = ops_for(&request)?;
-        let user = request.into_inner().user.unwrap_or_default();
+        let asked = request.into_inner();
         // Not logged: controllers repeat it, and the audit log has the changes.
-        let changed = in_time(ops.put_user(user))
+        let changed = in_time(ops.put_user(asked.user.unwrap_or_default(), asked.keeps_secrets))
             .await
             .map_err(|error| to_grpc_status(&error))?;
         Ok(Response::new(admin::PutUserResponse { changed }))

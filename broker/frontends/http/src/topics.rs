@@ -46,7 +46,12 @@ pub(super) async fn get_topic(
     let waits =
         resize.map(|resize| Some(resize.waits_for.join("; ")).filter(|waits| !waits.is_empty()));
     let needed = ops.read_queues_needed(&request.topic).await;
+    let stopped = match request.with_stopped_groups {
+        true => ops.stopped_groups(&request.topic).await,
+        false => Ok(Vec::new()),
+    };
     Ok(admin::GetTopicResponse {
+        stopped_groups: stopped.map_err(|error| to_grpc_status(&error))?,
         read_queues_needed: needed.map_err(|error| to_grpc_status(&error))?,
         resizing: waits.map_or_else(String::new, |waits| {
             waits.unwrap_or_else(|| "its next step".to_owned())
@@ -178,7 +183,7 @@ pub(super) async fn remove_topic(ops: &Admin, topic: &str) -> Result<(), super::
 
 fn patch_of(topic: &str, change: admin::TopicConfig) -> TopicPatch {
     let mut patch = TopicPatch::default();
-    (patch.topic, patch.attributes) = (topic.to_owned(), as_changes(change.attributes));
+    (patch.topic, patch.attributes) = (topic.to_owned(), with_removals(change.attributes));
     (patch.read_queues, patch.write_queues) = (change.read_queue_nums, change.write_queue_nums);
     (patch.perm, patch.order) = (change.perm, change.order);
     (patch.spread, patch.in_order) = (Some(true), true);
@@ -192,7 +197,7 @@ fn changed_topic(present: TopicConfig, change: admin::TopicConfig) -> TopicConfi
         write_queue_nums: change.write_queue_nums.unwrap_or(present.write_queue_nums),
         perm: change.perm.unwrap_or(present.perm),
         order: change.order.unwrap_or(present.order),
-        attributes: as_changes(change.attributes),
+        attributes: with_removals(change.attributes),
         ..present
     }
 }
@@ -221,6 +226,13 @@ fn changed_group(
 fn as_changes(attributes: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let marked = |(key, value)| (format!("+{key}"), value);
     attributes.into_iter().map(marked).collect()
+}
+
+/// Like [`as_changes`], and a key that begins with `-` removes an attribute.
+fn with_removals(mut attributes: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut changes = BTreeMap::from_iter(attributes.extract_if(.., |key, _| key.starts_with('-')));
+    changes.extend(as_changes(attributes));
+    changes
 }
 
 fn to_policy_message(policy: GroupRetryPolicy) -> admin::GroupRetryPolicy {

@@ -1,8 +1,11 @@
 //! Which groups consume which topics.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
-use raftmq_node::access::{Action, Authorized, Operation, Permission};
+use raftmq_node::{
+    access::{Action, Authorized, Operation, Permission},
+    error::Error,
+};
 use raftmq_remoting::body::SubscriptionData;
 use raftmq_replica::lag;
 
@@ -59,6 +62,28 @@ impl MonitoringService {
         let state = self.node.machine.state();
         let committed = state.offsets.groups_of_topic(request.topic);
         committed.map(str::to_owned).chain(online).collect()
+    }
+
+    /// Returns the groups that have unconsumed messages in a topic and do not read it, as far as the caller may see them.
+    pub async fn stopped_groups(
+        &self,
+        request: Authorized<'_, ListGroupsOfTopic<'_>>,
+    ) -> Result<Vec<String>, Error> {
+        let (machine, topic) = (Arc::clone(&self.node.machine), request.topic.to_owned());
+        let mut groups = Vec::from_iter(lag::groups(&machine.state()));
+        groups.retain(|group| {
+            request.caller().may(Permission::group(Action::Get, group))
+                && !self.is_read(group, Some(&topic))
+        });
+        let with_backlog = move || {
+            groups.retain(|group| {
+                let queues = || lag::queues_of(&machine, group, &topic);
+                lag::topics_of(&machine, group).contains(&topic)
+                    && queues().iter().any(|queue| queue.messages(&machine) > 0)
+            });
+            groups
+        };
+        Ok(self.node.cold_reads.run(with_backlog).await?)
     }
 
     pub fn topics_of_group(

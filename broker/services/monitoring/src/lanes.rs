@@ -77,7 +77,7 @@ impl MonitoringService {
     }
 
     /// Whether a group has a consumer that can get the messages of this topic, or else of any.
-    fn is_read(&self, group: &str, topic: Option<&str>) -> bool {
+    pub(super) fn is_read(&self, group: &str, topic: Option<&str>) -> bool {
         let sessions = &self.sessions;
         let reads = |way| match topic {
             Some(topic) => sessions.activity.reads(group, topic, way, READS_WITHIN),

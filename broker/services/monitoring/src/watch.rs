@@ -138,14 +138,20 @@ impl MonitoringService {
         }
     }
 
-    /// Exports at most this many paused groups, and as many backlogs and troubles of transactions. Only the leader has any.
+    /// Exports at most this many paused groups, and as many backlogs, forgotten lanes and troubles of transactions. Only the leader has any.
     pub(super) fn export_watched(&self, most: usize) {
         let (node, term) = (&self.node, self.node.serving_term());
-        let hanging = {
+        let (hanging, forgotten) = {
             let seen = self.last_look.lock();
             let most = if term == Some(seen.term) { most } else { 0 };
-            Vec::from_iter(seen.transactions.iter().take(most).cloned())
+            let (groups, cause) = (seen.groups.iter().flatten(), Cause::LaneForgotten.name());
+            let forgotten = groups.filter(|one| one.reason == cause);
+            (
+                Vec::from_iter(seen.transactions.iter().take(most).cloned()),
+                Vec::from_iter(forgotten.take(most).cloned()),
+            )
         };
+        node.metrics.set_forgotten_lanes(&forgotten);
         node.metrics.set_hanging_transactions(&hanging);
         let mut backlogs = node.backlogs.troubles();
         backlogs.truncate(if term.is_some() { most } else { 0 });

@@ -26,6 +26,7 @@
 //! | 21 | checkpoint version 21 (where this level began); compressed objects in the archive |
 //! | 22 | commands 41-42 and checkpoint version 22 (skipped messages, named starts); the attribute `lane.is.removed` |
 //! | 23 | the key-value `secret-agreed`, from which on members refuse a peer that does not prove their secret |
+//! | 24 | the attributes `retention.unread.PREFIX` of topics |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -53,7 +54,7 @@ pub const LEVEL_FLOOR: u8 = 18;
 pub const LEVEL_OF_PEERS: u8 = 21;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 23;
+pub const LEVEL_MAX: u8 = 24;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub(crate) const LEVEL_GRPC: u8 = 6;
@@ -93,6 +94,9 @@ pub const LEVEL_OWED: u8 = 22;
 
 /// Level from which a group can make its members prove their secret.
 pub const LEVEL_SECRET: u8 = 23;
+
+/// Level from which a topic can limit what some of its consumer groups keep unread.
+pub const LEVEL_SHARES: u8 = 24;
 
 impl Tag {
     /// The level that this command belongs to.

@@ -14,6 +14,8 @@ pub const BYTES: &str = "retention.bytes";
 pub const RESERVE_TIME: &str = "reserve.time";
 /// Of a group: what it has not consumed stays up to this age.
 pub const UNREAD: &str = "retention.unread";
+/// Of a topic, followed by the beginning of group names: such a group keeps unconsumed messages no longer than this.
+pub const UNREAD_OF: &str = "retention.unread.";
 
 /// The age that no message reaches. Unit: ms.
 pub const FOREVER: u64 = u64::MAX;
@@ -49,12 +51,27 @@ pub fn unread_ms(group: &SubscriptionGroupConfig) -> Option<u64> {
 
 /// Whether this is one of the attributes of topics above.
 pub fn is_of_topics(key: &str) -> bool {
-    [TIME, BYTES, RESERVE_TIME].contains(&key)
+    [TIME, BYTES, RESERVE_TIME].contains(&key) || limited_groups(key).is_some()
+}
+
+/// Returns the beginning of the names of the groups that an attribute [`UNREAD_OF`] is about.
+fn limited_groups(key: &str) -> Option<&str> {
+    let prefix = key.strip_prefix(UNREAD_OF)?;
+    name::check_group(prefix).is_ok().then_some(prefix)
+}
+
+/// Returns the highest age up to which a topic with these attributes lets a group keep its backlog. Unit: ms.
+pub fn unread_limit_ms(attributes: &BTreeMap<String, String>, group: &str) -> u64 {
+    let limits = attributes.iter().filter_map(|(key, value)| {
+        let applies = group.starts_with(limited_groups(key)?);
+        age_ms(value).filter(|_| applies)
+    });
+    limits.min().unwrap_or(FOREVER)
 }
 
 /// Returns what the value of an attribute has to be, if it is one of those above and the value is not valid.
 pub fn expected_instead(key: &str, value: &str) -> Option<&'static str> {
-    let (parsed, expected) = match key {
+    let (parsed, expected) = match limited_groups(key).map_or(key, |_| UNREAD) {
         TIME | UNREAD => (
             age_ms(value),
             "a time of at least a second, such as 36h or 14d, or forever",
@@ -153,6 +170,20 @@ mod tests {
             of(&[(TIME, "forever"), (RESERVE_TIME, "-1")]),
             (Some(FOREVER), None, None)
         );
+    }
+
+    #[test]
+    fn a_topic_limits_only_the_groups_that_it_names() {
+        let attributes = [
+            ("retention.unread.shop-", "2h"),
+            ("retention.unread.", "1h"),
+        ];
+        let attributes = attributes.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let limits =
+            ["shop-billing", "shop", "x"].map(|g| unread_limit_ms(&attributes.clone().into(), g));
+        assert_eq!(limits, [2 * HOUR_MS, FOREVER, FOREVER]);
+        assert!(!is_of_topics(UNREAD_OF) && !is_of_topics(UNREAD));
+        assert!(expected_instead("retention.unread.shop-", "7").is_some());
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub struct HealthMetrics {
     setting_digests: IntGaugeVec,
     pub(super) skipped_messages: IntGaugeVec,
     pub(super) paused_groups: IntGaugeVec,
+    pub(super) forgotten_lanes: IntGaugeVec,
     pub(super) hanging_transactions: IntGaugeVec,
     pub(super) backlog_bytes: IntGaugeVec,
     pub(super) backlog_left: IntGaugeVec,
@@ -38,6 +39,12 @@ impl HealthMetrics {
                 registry,
                 "group_paused",
                 "1 for each consumer group that is paused; set by the leader only.",
+                &["group"],
+            ),
+            forgotten_lanes: labelled_gauge(
+                registry,
+                "lane_forgotten_messages",
+                "Messages that have waited for two minutes in a lane without a consumer for them; set by the leader only.",
                 &["group"],
             ),
             hanging_transactions: labelled_gauge(

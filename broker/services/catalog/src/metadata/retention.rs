@@ -13,7 +13,8 @@ use raftmq_produce::dedup;
 use raftmq_remoting::body::{ACCEPT_LOSS, GroupLoss, PERM_READ, TopicConfig};
 use raftmq_state::{
     changed_attributes,
-    retention::{RESERVE_TIME, Retention, TIME},
+    level::LEVEL_SHARES,
+    retention::{RESERVE_TIME, Retention, TIME, UNREAD_OF},
 };
 
 use super::MetadataService;
@@ -55,6 +56,10 @@ impl MetadataService {
         let (node, refuse) = (&self.node, |text| {
             Err(Error::new(Cause::InvalidArgument, text))
         });
+        let limit = format!("+{UNREAD_OF}");
+        if changes.keys().any(|key| key.starts_with(&limit)) {
+            node.require_level(LEVEL_SHARES, "a limit for some consumer groups needs")?;
+        }
         let accepts_loss = changes
             .remove(&format!("+{ACCEPT_LOSS}"))
             .is_some_and(|value| value == "true");

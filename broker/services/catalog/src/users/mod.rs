@@ -80,7 +80,15 @@ impl UserService {
     pub async fn put(&self, request: Authorized<'_, PutUser>) -> Result<bool, Error> {
         let user = &request.user;
         self.change(&request, &user.name, |present| {
-            check_owner(present, &user.owner).map(|()| Some(user.clone()))
+            check_owner(present.clone(), &user.owner)?;
+            Ok(match request.keeps_secrets {
+                false => Some(user.clone()),
+                true => present.map(|present| User {
+                    secret: present.secret,
+                    old_secret: present.old_secret,
+                    ..user.clone()
+                }),
+            })
         })
         .await
     }

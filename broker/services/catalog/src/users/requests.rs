@@ -15,6 +15,8 @@ pub struct UpdateUser(pub UserInfo);
 #[derive(Debug)]
 pub struct PutUser {
     pub user: User,
+    /// The secrets in `user` do not count, and a missing user is not created.
+    pub keeps_secrets: bool,
 }
 
 /// Deletes a user, if it exists.

@@ -14,7 +14,7 @@ use raftmq_replica::{
 };
 use raftmq_state::{
     State,
-    retention::{Retention, unread_ms},
+    retention::{FOREVER, Retention, unread_limit_ms, unread_ms},
 };
 
 /// Where a consumer group continues in a queue.
@@ -27,14 +27,16 @@ pub(super) struct GroupCursor {
     /// Up to which age the group retains its backlog by its own settings, and by the broker's if it has none. Unit: ms.
     own_ms: Option<u64>,
     default_ms: Option<u64>,
+    /// The most that the topic allows it. Unit: ms.
+    limit_ms: u64,
 }
 
 impl GroupCursor {
     /// Returns up to which age messages that the group has not consumed are retained, in a topic with this retention. A
     /// preview passes one that the topic does not have yet. Unit: ms.
     pub(super) fn unread_ms(&self, retention: Retention) -> Option<u64> {
-        self.own_ms
-            .max(self.default_ms.filter(|_| retention.time_ms.is_none()))
+        let default_ms = self.default_ms.filter(|_| retention.time_ms.is_none());
+        Some(self.own_ms.max(default_ms)?.min(self.limit_ms))
     }
 }
 
@@ -77,6 +79,7 @@ impl GroupCursors {
             let default_ms = config.retention.unread.ms().filter(|_| !has_own);
             for topic in topics.into_iter().filter(|topic| is_wanted(topic)) {
                 let own_ms = machine.state().unread_ms((&group, &topic), None);
+                let limit_ms = node.topic(&topic, |one| unread_limit_ms(&one.attributes, &group));
                 for (queue, (next, popped)) in group_offsets(machine, &group, &topic) {
                     let cursor = GroupCursor {
                         group: Arc::clone(&group),
@@ -84,6 +87,7 @@ impl GroupCursors {
                         popped,
                         own_ms,
                         default_ms,
+                        limit_ms: limit_ms.unwrap_or(FOREVER),
                     };
                     cursors.of_queues.entry(queue).or_default().push(cursor);
                 }
