@@ -37,6 +37,7 @@ watchNamespaces: []
 clusterDomain: ""
 
 # Enforces spec.deletionProtection of RaftClusters, and protects the definitions, with cluster-wide admission policies.
+# With watchNamespaces, they also keep the operator's rights in a namespace that is deleted, until it has finished there.
 deletionProtection: true
 
 rbac:

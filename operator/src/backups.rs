@@ -28,6 +28,10 @@ impl Reconciled for RaftBackup {
         &self.spec.cluster_ref.name
     }
 
+    fn named_namespace(&self) -> Option<&str> {
+        None
+    }
+
     fn name_at_brokers(&self) -> String {
         self.name_any()
     }

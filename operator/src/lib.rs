@@ -36,6 +36,7 @@ mod standby;
 mod steps;
 mod stranded;
 mod streams;
+mod tenants;
 mod topics;
 mod users;
 mod validate;

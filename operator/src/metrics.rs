@@ -1,6 +1,7 @@
 //! All metrics of the operator, served at `/metrics`. The rest of the crate only calls methods. A test compares them
 //! with `broker/docs/metrics.md`.
 
+mod claims;
 mod groups;
 mod process;
 mod resources;
@@ -15,7 +16,9 @@ use prometheus::{
 };
 
 pub(crate) use self::resources::{ClusterResource, ResourceSource};
-use self::{groups::GroupMetrics, process::ProcessMetrics, resources::ResourceMetrics};
+use self::{
+    claims::ClaimMetrics, groups::GroupMetrics, process::ProcessMetrics, resources::ResourceMetrics,
+};
 use crate::{endpoints::GroupView, names::GroupId};
 
 /// Prefix of all names.
@@ -63,6 +66,7 @@ pub struct Metrics {
     /// sees a consistent state of each cluster.
     shown: Mutex<HashMap<(String, String), Vec<Shown>>>,
     endpoints: EndpointMetrics,
+    claims: ClaimMetrics,
     groups: GroupMetrics,
     resources: ResourceMetrics,
     reconcile_seconds: HistogramVec,
@@ -144,6 +148,7 @@ impl Metrics {
             .set(1);
         Self {
             endpoints: EndpointMetrics::register(&registry),
+            claims: ClaimMetrics::register(&registry),
             groups: GroupMetrics::register(&registry),
             resources: ResourceMetrics::register(&registry),
             reconcile_seconds: seconds(
@@ -264,6 +269,11 @@ impl Metrics {
         self.groups.expect(is_own, &groups.collect::<Vec<_>>());
     }
 
+    /// Sets the claims of a cluster that were deleted while brokers run on them.
+    pub(crate) fn deleted_claims(&self, namespace: &str, cluster: &str, claims: Vec<String>) {
+        self.claims.show(namespace, cluster, claims);
+    }
+
     /// Records a reconcile; `failure` is the reason if it failed.
     pub(crate) fn reconciled(&self, took: Duration, failure: Option<&str>) {
         let result = if failure.is_some() { "error" } else { "ok" };
@@ -291,6 +301,7 @@ impl Metrics {
     pub(crate) fn cluster(&self, namespace: &str, cluster: &str, conditions: Option<&[Condition]>) {
         if conditions.is_none() {
             self.expect_groups(namespace, cluster, &[]);
+            self.deleted_claims(namespace, cluster, Vec::new());
         }
         let mut shown = self.shown();
         let key = (namespace.to_owned(), cluster.to_owned());
@@ -343,6 +354,7 @@ impl Metrics {
         self.lease_changes_total.inc();
         let mut shown = self.shown();
         shown.clear();
+        self.claims.clear();
         self.clusters.reset();
         self.conditions.reset();
         self.groups.expect(|_| true, &[]);

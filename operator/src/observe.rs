@@ -43,6 +43,7 @@ use crate::{
         ANNOTATION_REVISION, CONTAINER, DATA_VOLUME, GroupId, LABEL_GROUP, LABEL_LOOKUPS,
         LABEL_REVISION, LABEL_SLICE_MANAGED_BY, LABEL_SPARE, LABEL_ZONE, OPERATOR,
     },
+    plan::tenants::Survey,
     secrets::Secrets,
     streams::{Caches, label},
     validate::ValidCluster,
@@ -200,6 +201,8 @@ pub(crate) struct World {
     pub(crate) settled: BTreeSet<String>,
     /// Added by `secrets`.
     pub(crate) secrets: Secrets,
+    /// Added by `tenants`.
+    pub(crate) tenants: Survey,
     /// Added by [`diagnose`].
     pub(crate) diagnostics: Diagnostics,
 }
@@ -271,6 +274,7 @@ pub(crate) fn observe(
         calm: BTreeSet::new(),
         settled: BTreeSet::new(),
         secrets: Secrets::default(),
+        tenants: Survey::default(),
     })
 }
 

@@ -29,7 +29,7 @@ use crate::{
     apply::{Applier, ApplyError, Written},
     brokers::Keyring,
     calm::LeaderTenures,
-    crd::{RaftCluster, RaftClusterStatus},
+    crd::{RaftCluster, RaftClusterStatus, WhenScaled},
     endpoints::{Views, awaits_first_reports},
     events::Events,
     forget,
@@ -42,6 +42,7 @@ use crate::{
     secrets::SecretStore,
     stranded,
     streams::{Caches, Guarded, Signal, Signals},
+    tenants::{self, Tenants},
     topics::Topics,
     validate::{Defaults, Invalid, ValidCluster, validate},
 };
@@ -101,6 +102,8 @@ pub struct Context {
     pub(crate) refusals: Refusals,
     /// Finds out what archives have for new groups.
     pub(crate) restores: Restores,
+    /// Keeps tenants within their rights.
+    pub(crate) tenants: Tenants,
     /// The watched objects.
     pub(crate) caches: Caches,
     /// The groups as seen by the fast path.
@@ -182,6 +185,7 @@ impl Context {
         self.failed_steps().remove(&key);
         self.secrets.forget(&key);
         self.restores.forget(&key);
+        self.tenants.forget(&key);
         self.applier.forget(namespace, name);
         self.calm.forget(namespace, name);
         self.metrics.cluster(namespace, name, None);
@@ -215,6 +219,7 @@ pub async fn run(context: Arc<Context>, signals: Signals, stop: watch::Receiver<
     context.calm.clear();
     context.secrets.clear();
     context.restores.clear();
+    context.tenants.clear();
     let config = controller::Config::default()
         .concurrency(CONCURRENCY)
         .debounce(DEBOUNCE);
@@ -342,7 +347,7 @@ async fn pass(
         context.events.publish(guarded, &notice).await;
         return Ok(Action::requeue(OTHERS_AGAIN));
     }
-    let (now, generation) = (Timestamp::now(), cluster.metadata.generation);
+    let now = Timestamp::now();
     let (valid, invalid) = match validate(cluster, &context.defaults) {
         Ok(valid) => {
             context.buildable().insert(key(guarded), valid.clone());
@@ -353,13 +358,11 @@ async fn pass(
             let last = context.buildable().get(&key(guarded)).cloned();
             // An earlier resource may have had the same name.
             let uid = cluster.metadata.uid.as_ref();
-            let Some(mut last) = last.filter(|last| Some(&last.owner.uid) == uid) else {
+            let Some(last) = last.filter(|last| Some(&last.owner.uid) == uid) else {
                 refuse(guarded, cluster, before, &invalid, context).await?;
                 return Ok(Action::await_change());
             };
-            // A mistake elsewhere must not keep a person from pausing. Nor may it release what a pause has held back.
-            last.spec.paused |= cluster.spec.paused;
-            (ValidCluster { generation, ..last }, Some(invalid))
+            (overruled(last, cluster), Some(invalid))
         }
     };
     let (caches, views) = (&context.caches, &context.views);
@@ -381,6 +384,7 @@ async fn pass(
     let diagnostics = world.diagnostics.clone();
     context.refusals.note(&valid, &mut world).await;
     context.secrets.note(&valid, before, &mut world).await;
+    tenants::note(context, &valid, before, &mut world).await;
     // An invalid specification may be meant to name another archive.
     if invalid.is_none() {
         let (restores, keyring) = (&context.restores, &context.keyring);
@@ -403,6 +407,20 @@ async fn pass(
         Some(error) => Err(error.into()),
         None => Ok(Action::requeue(plan.again)),
     }
+}
+
+/// Returns the last valid specification, with the parts of an invalid one that count all the same.
+fn overruled(mut last: ValidCluster, newest: &RaftCluster) -> ValidCluster {
+    // A mistake elsewhere must not keep a person from pausing, or from keeping the volumes. Nor may it release what a
+    // pause has held back.
+    last.spec.paused |= newest.spec.paused;
+    if newest.spec.storage.when_deleted == WhenScaled::Retain {
+        last.spec.storage.when_deleted = WhenScaled::Retain;
+    }
+    // The resources of tenants go by the newest list.
+    last.spec.tenants.clone_from(&newest.spec.tenants);
+    last.generation = newest.metadata.generation;
+    last
 }
 
 /// Reports a specification from which no objects can be built.
@@ -538,6 +556,11 @@ fn show(cluster: &Guarded, context: &Context) {
         let groups = newest.spec.groups.iter().filter(|_| should_run);
         let groups: Vec<&str> = groups.map(|group| group.name.as_str()).collect();
         context.metrics.expect_groups(&namespace, &name, &groups);
+        let groups = newest.status.iter().flat_map(|status| &status.groups);
+        let claims = groups.flat_map(|group| group.deleted_claims.clone());
+        context
+            .metrics
+            .deleted_claims(&namespace, &name, claims.collect());
     }
 }
 

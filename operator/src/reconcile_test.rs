@@ -33,6 +33,7 @@ fn context() -> Context {
         secrets: SecretStore::new(client.clone()),
         refusals: Refusals::new(client.clone()),
         restores: Restores::default(),
+        tenants: Tenants::default(),
         events: Events::new(client.clone(), "me".to_owned()),
         owner: Owner::new(client.clone(), "mq", "raftmq"),
         metrics,

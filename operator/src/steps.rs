@@ -80,7 +80,8 @@ pub(crate) async fn take(
             size,
         } => claims::grow(client, group, &group.claim(pod), resource_version, size).await?,
         Step::LabelClaim { group, pod } => claims::label(client, group, pod).await?,
-        Step::OwnClaim { group, pod, owners } => claims::own(client, group, pod, owners).await?,
+        Step::OwnClaim { pod, owners, .. } => claims::own(client, group, pod, owners).await?,
+        Step::RetainClaims { .. } => claims::retain(client, group).await?,
         Step::RemakeSet { uid, size, .. } => orphan_pods(client, group, uid, size, None).await?,
         Step::ChangeClaimTemplate { uid, template, .. } => {
             orphan_pods(client, group, uid, &template.0, Some(&template.1)).await?;
@@ -211,8 +212,7 @@ async fn hand_over(
     Ok(())
 }
 
-/// Stops all pods of a group at the same time. Their claims stay, whatever the StatefulSet's retention policy for
-/// scaled-in pods says, because the StatefulSet is deleted first.
+/// Stops all pods of a group at the same time. Their claims stay.
 async fn end_group(client: &Client, group: &GroupId, uid: &str) -> Result<(), ApplyError> {
     let parameters = DeleteParams {
         propagation_policy: Some(PropagationPolicy::Background),

@@ -54,6 +54,13 @@ impl Scope {
         }
     }
 
+    pub(crate) fn covers(&self, namespace: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Namespaces(names) => names.iter().any(|name| name == namespace),
+        }
+    }
+
     /// Returns an entry for each watch: `None` for all namespaces, or a single namespace.
     pub(crate) fn parts(&self) -> Vec<Option<String>> {
         match self {

@@ -19,13 +19,15 @@ APPLIED = 90
 
 
 class Resource:
-    """A resource that belongs to a cluster."""
+    """A resource that belongs to a cluster, in the namespace of that or of a `tenant`."""
 
-    def __init__(self, cluster, kind, name, **spec):
+    def __init__(self, cluster, kind, name, tenant=None, **spec):
         self.cluster, self.client, self.name = cluster, cluster.client, name
-        self.path = f"{mq.RESOURCES}/{cluster.namespace}/{kind.lower()}s/{name}"
+        self.namespace = tenant or cluster.namespace
+        self.path = f"{mq.RESOURCES}/{self.namespace}/{kind.lower()}s/{name}"
+        reference = {"name": cluster.name} | ({"namespace": cluster.namespace} if tenant else {})
         head = {"apiVersion": "raftmq.io/v1alpha1", "kind": kind, "metadata": {"name": name}}
-        self.client.apply(self.path, {**head, "spec": {"clusterRef": {"name": cluster.name}, **spec}})
+        self.client.apply(self.path, {**head, "spec": {"clusterRef": reference, **spec}})
 
     def change(self, **spec):
         self.client.patch(self.path, {"spec": spec})
@@ -60,7 +62,7 @@ class User(Resource):
 
     def __init__(self, cluster, name, **spec):
         super().__init__(cluster, "RaftUser", name, **spec)
-        self.secret_path = f"/api/v1/namespaces/{cluster.namespace}/secrets/{name}"
+        self.secret_path = f"/api/v1/namespaces/{self.namespace}/secrets/{name}"
 
     def secret(self):
         """Returns the content of the Secret; empty while there is none."""

@@ -38,7 +38,9 @@ def run(checks):
         marked_anew(checks, shop, canary)
         withdrawn(checks, shop, canary)
         mistaken(checks, shop)
+        pruned(checks, shop, cluster)
         deleted(checks, shop, base)
+        created_again(checks, cluster)
         below_the_level(checks, cluster)
         mq.delete_namespace(topics.api(), NAMESPACE)
 
@@ -172,6 +174,46 @@ def mistaken(checks, shop):
     checks.check(shop.lane("busy") == ("open", "env=pink", 0), "until somebody forces it", shop.lane("busy"))
     busy.delete()
     e2e.await_that("the lane to end", SOON, lambda: shop.lane("busy") is None)
+
+
+def pruned(checks, shop, cluster):
+    """Deletes the resource of a lane with a backlog while the cluster is paused, and brings it back."""
+    back = Declared("group", "back", {"lane": lane_of("teal")}).make()
+    back.await_ready()
+    shop.send("teal")
+    cluster.client.patch(cluster.path, {"spec": {"paused": True}})
+    e2e.await_that("the pause", SOON, lambda: cluster.condition("Paused")["status"] == "True")
+    back.client.call("DELETE", back.path)
+    message = back.await_ready("False", "DeletionWaits")
+    checks.check("lane is not closed" in message, "a resource stays until its lane is closed", message)
+    cluster.client.patch(cluster.path, {"spec": {"paused": False}})
+    e2e.await_that("the resource to go", SOON, lambda: not back.resource())
+    back.make().await_ready("True", "LaneReopening")
+    checks.check(shop.lane("back") == ("closed", "env=teal", 2), "its canary may start, and finds the backlog")
+    for address in shop.addresses:
+        remoting.commit_offset(address, "back", TOPIC, 0, remoting.queue_bounds(address, TOPIC, 0)[1])
+    back.await_ready()
+    checks.check(shop.lane("back") == ("open", "env=teal", 0), "then the lane opens by itself", shop.lane("back"))
+    back.delete()
+    e2e.await_that("the lane to end", SOON, lambda: shop.lane("back") is None)
+
+
+def created_again(checks, cluster):
+    """Gives the cluster new volumes. The canary consumes there before its base exists."""
+    base = Declared("group", BASE).make()
+    again = Declared("group", "again", {"lane": lane_of("lime")}).make()
+    again.await_ready()
+    base.delete()
+    mq.kubectl("delete", "raft", cluster.name, "--cascade=foreground", "--namespace", NAMESPACE)
+    mq.kubectl("delete", "pvc", "--all", "--namespace", NAMESPACE)
+    shop = Shop(cluster.make(groups=("broker-a", "broker-b"), replicas=1).await_ready())
+    Declared("topic", TOPIC).await_ready()
+    again.await_ready("False", "LaneRefused")
+    for address in shop.addresses:
+        remoting.commit_offset(address, "again", TOPIC, 0, 0)
+    base.make()
+    again.await_ready()
+    checks.check(shop.lane("again") == ("open", "env=lime", 0), "a new cluster gets the lane", shop.lane("again"))
 
 
 def deleted(checks, shop, base):

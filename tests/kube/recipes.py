@@ -88,6 +88,11 @@ def velero(checks, cluster):
 
 
 def health(checks, cluster):
+    lane = {"base": "missing", "mark": {"property": "env", "value": "gray"}}
+    for name, spec, reason, expected in [("plain", {}, "Applied", "Healthy"), ("gray", {"lane": lane}, "LaneRefused", "Progressing")]:
+        group = Resource(cluster, "RaftGroup", name, **spec).await_reason(reason)
+        checks.check(argo(cluster.client.get(group.path)) == expected, f"a RaftGroup with {reason} is {expected}")
+        group.delete().await_gone()
     install_flux_policy(cluster.client)
     for spec, reason, expected in [
         ({"podTemplate": {"spec": {"misspelt": 1}}}, "InvalidSpec", ("Degraded", False)),
@@ -111,7 +116,7 @@ def lua(value):
 
 
 def argo(resource):
-    script = ARGO["data"]["resource.customizations.health.raftmq.io_RaftCluster"]
+    script = ARGO["data"][f"resource.customizations.health.raftmq.io_{resource['kind']}"]
     program = f"obj = {lua(resource)}\nio.write((function() {script} end)().status)"
     return subprocess.check_output(["lua5.1", "-"], input=program, text=True)
 

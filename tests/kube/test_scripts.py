@@ -29,6 +29,8 @@ BED = [
     "truth.py",
     "causes.py",
     "tenants.py",
+    "shares.py",
+    "claims.py",
     "plugin.py",
     "modes.py",
     "slaves.py",

@@ -22,6 +22,8 @@ from mq import e2e
 
 NAMESPACE = "upgrade"
 EARLIER = "raftmq:earlier"
+# The same release, under a name that the operator has not seen.
+UNKNOWN = "raftmq:unknown"
 
 # The feature level to which this release raises a group.
 LEVEL = int(re.search(r"const LEVEL_MAX: u8 = (\d+);", (e2e.REPOSITORY / "broker/storage/state/src/level.rs").read_text())[1])
@@ -54,6 +56,7 @@ def rolls(checks, cluster, traffic):
     rolled(cluster, traffic, "back to the earlier release", EARLIER)
     left = new_ones(cluster)
     checks.check(seen < 3 and not left, f"a roll is turned back after {seen} of 3 brokers", left)
+    held(checks, cluster, traffic)
     rolled(cluster, traffic, "to this release", None)
     checks.check(len(new_ones(cluster)) == 3, "all brokers are of this release", images(cluster))
     e2e.await_that("the new feature level", 30, lambda: levels(cluster) == {LEVEL})
@@ -63,6 +66,10 @@ def rolls(checks, cluster, traffic):
         checks.check(set(images(cluster).values()) == {EARLIER}, "all brokers are rolled back", images(cluster))
         return
     set_image(cluster, EARLIER)
+    e2e.await_that("a refusal", ROLL_TIMEOUT, lambda: cluster.condition("ConfigApplied")["reason"] == "ImageTooOld")
+    checks.check(len(new_ones(cluster)) == 3, "an image that has run before is refused, and no broker stops")
+    operators.install_image(UNKNOWN, os.environ["RAFTMQ_RELEASED_BINARY"])
+    set_image(cluster, UNKNOWN)
 
     def is_stopped():
         return cluster.condition("ConfigApplied").get("reason") == "RollStopped"
@@ -71,9 +78,21 @@ def rolls(checks, cluster, traffic):
     traffic.await_acks(10, time.time())
     left = new_ones(cluster)
     checks.check(len(left) == 2, "a roll to the earlier release stops at its first broker, the others serve", left)
-    print(f"  {cluster.condition('ConfigApplied')['message'][:240]}")
+    said = cluster.condition("ConfigApplied")["message"]
+    checks.check(f"level {LEVEL}" in said, "the condition names the cause", said)
     rolled(cluster, traffic, "to this release again", None)
     checks.check(levels(cluster) == {LEVEL}, "all brokers are back", levels(cluster))
+
+
+def held(checks, cluster, traffic):
+    """Holds the level in the change that upgrades, and reverts that change."""
+    (level,) = levels(cluster)
+    for name, hold in [(None, str(level)), (EARLIER, None)]:
+        cluster.client.patch(cluster.path, {"spec": {**with_image(name), "config": {"raftFeatureLevelMax": hold}}})
+        group = cluster.await_ready(ROLL_TIMEOUT).status()["groups"][0]
+        traffic.await_acks(10, time.time())
+        is_right = len(new_ones(cluster)) == (0 if name else 3) and group["featureLevel"] == level
+        checks.check(is_right, f"release {group['release']} runs at the level that was held", group)
 
 
 def with_image(name):
@@ -105,7 +124,7 @@ def images(cluster):
 def new_ones(cluster):
     """Returns the pods that run this release and are ready."""
     pods = cluster.group().pods()
-    return [name for name, image in images(cluster).items() if image != EARLIER and name in pods and mq.is_ready(pods[name])]
+    return [name for name, image in images(cluster).items() if image not in (EARLIER, UNKNOWN) and name in pods and mq.is_ready(pods[name])]
 
 
 def levels(cluster, field="featureLevel"):

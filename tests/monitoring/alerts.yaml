@@ -392,6 +392,23 @@ tests:
               description: Condition Ready says why.
               runbook: broker/docs/monitoring.md#raftmqclusternotready
 
+  - name: a deleted claim; one that goes with its pod at once, and a long move, are no alerts
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_operator_claim_deleted{namespace="n", raftmq_cluster="c", claim="data-c-a-0"}', values: '1x5'}
+      - {series: 'raftmq_operator_claim_deleted{namespace="n", raftmq_cluster="c", claim="data-c-a-1"}', values: '_x5 1'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="ConfigApplied", status="False", reason="Pending"}', values: '1x40'}
+    alert_rule_test:
+      - {eval_time: 40m, alertname: RaftmqRollStuck, exp_alerts: []}
+      - eval_time: 5m
+        alertname: RaftmqClaimDeleted
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: n, raftmq_cluster: c, claim: data-c-a-0}
+            exp_annotations:
+              summary: claim data-c-a-0 of RaftCluster n/c was deleted
+              description: Its volume is lost when its pod ends. Condition Degraded says how to save the data.
+              runbook: broker/docs/monitoring.md#raftmqclaimdeleted
+
   - name: no pod of a cluster finds a node, so that Prometheus has no broker to ask; one that elects; one that hibernates
     interval: 1m
     input_series:
@@ -750,6 +767,22 @@ tests:
               summary: members of group split of c have different subscriptions
               description: Messages that only some members subscribe to wait until all do.
               runbook: broker/docs/monitoring.md#raftmqsubscriptionsdiffer
+
+  - name: a forgotten lane, also through a failover; a canary that starts late is no alert
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_lane_forgotten_messages{raftmq_cluster="c", instance="1", group="gray"}', values: '4x5 stale'}
+      - {series: 'raftmq_lane_forgotten_messages{raftmq_cluster="c", instance="2", group="gray"}', values: '_x7 4x8'}
+      - {series: 'raftmq_lane_forgotten_messages{raftmq_cluster="c", instance="2", group="late"}', values: '_x10 1x5'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: RaftmqLaneForgotten
+        exp_alerts:
+          - exp_labels: {severity: warning, raftmq_cluster: c, group: gray}
+            exp_annotations:
+              summary: no canary reads lane gray of c
+              description: Its marked messages reach nobody until a canary runs, or the lane is removed.
+              runbook: broker/docs/monitoring.md#raftmqlaneforgotten
 
   - name: the catalog; a resize that ends soon is no alert
     interval: 1m

@@ -577,7 +577,7 @@ spec:
                 type: object
               paused:
                 default: false
-                description: When true, the operator changes nothing in this cluster, but still publishes leaders.
+                description: 'When true, the operator changes nothing in this cluster, but still publishes leaders and applies `storage.whenDeleted: Retain`.'
                 type: boolean
               podDisruptionBudget:
                 default: true
@@ -833,7 +833,7 @@ spec:
                     - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
                       rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
                   size:
-                    description: Size of the volume, such as `100Gi`. Messages are kept until `fileReservedTime` is over or the volume is nearly full. It can grow while the brokers run, if the storage class allows it; if not, it may be set back to `status.volumeSize`. For a size below that, the brokers are replaced one by one.
+                    description: Size of the volume, such as `100Gi`. It can grow while the brokers run, if the storage class allows it; if not, it may be set back to `status.volumeSize`. For a size below that, the brokers are replaced one by one.
                     maxLength: 32
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -862,6 +862,74 @@ spec:
                 required:
                 - size
                 type: object
+              tenants:
+                description: Other namespaces whose RaftTopics, RaftGroups and RaftUsers may name this cluster. They need `auth` in mode `Enforcing`. Removing one disables its users, and deletes no message.
+                items:
+                  description: A namespace whose RaftTopics, RaftGroups and RaftUsers may name this cluster.
+                  properties:
+                    namespace:
+                      description: Name of the namespace.
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    prefix:
+                      description: All topics, consumer groups and users whose names begin with this belong to the tenant, such as `shop-`.
+                      maxLength: 32
+                      minLength: 1
+                      pattern: ^[a-zA-Z0-9][a-zA-Z0-9_-]*$
+                      type: string
+                      x-kubernetes-validations:
+                      - message: 'this prefix would cover names of the brokers themselves: choose a longer one, such as shop-'
+                        rule: '![''BenchmarkTest'', ''CHECKPOINT_TOPIC'', ''CID_RMQ_SYS_'', ''RMQ_SYS_'', ''SCHEDULE_TOPIC_'', ''SELF_TEST_'', ''TBW102'', ''TRANS_CHECK_MAX_TIME_TOPIC'', ''raftmq-inner'', ''rmq_sys_''].exists(name, name.startsWith(self) || self.startsWith(name))'
+                    shares:
+                      description: Other topics on which its users may get rights.
+                      items:
+                        description: A topic that is shared with a tenant.
+                        properties:
+                          actions:
+                            description: Pub, Sub or both.
+                            items:
+                              description: What a tenant may do with a shared topic.
+                              enum:
+                              - Pub
+                              - Sub
+                              type: string
+                            maxItems: 2
+                            minItems: 1
+                            type: array
+                          topic:
+                            description: Name of the topic.
+                            maxLength: 127
+                            minLength: 1
+                            pattern: ^[%|a-zA-Z0-9_-]+$
+                            type: string
+                          unreadRetention:
+                            description: The tenant's consumer groups lose what they have not consumed of this topic at this age, such as `36h` or `7d`, but no sooner than its other messages expire. When absent, it stays until they consume it.
+                            nullable: true
+                            pattern: ^[1-9][0-9]{0,5}[smhd]$
+                            type: string
+                        required:
+                        - actions
+                        - topic
+                        type: object
+                      maxItems: 32
+                      type: array
+                      x-kubernetes-list-map-keys:
+                      - topic
+                      x-kubernetes-list-type: map
+                  required:
+                  - namespace
+                  - prefix
+                  type: object
+                maxItems: 64
+                type: array
+                x-kubernetes-list-map-keys:
+                - namespace
+                x-kubernetes-list-type: map
+                x-kubernetes-validations:
+                - message: no prefix may begin another one, or one tenant would own the names of the other
+                  rule: self.all(one, self.exists_one(other, other.prefix.startsWith(one.prefix)))
               tls:
                 description: TLS for clients and between brokers. `{}` requires it, with certificates that the operator issues and renews; applications find the CA in the ConfigMap `NAME-ca`. A running cluster gets there step by step. When absent, a new cluster has mode `Permissive`, and one with volumes keeps its mode.
                 nullable: true
@@ -973,6 +1041,11 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              featureLevelMax:
+                description: 'The feature level at which the groups are held: `raftFeatureLevelMax` of `spec.config`, or its former value until a roll has ended.'
+                format: int32
+                nullable: true
+                type: integer
               groups:
                 description: Every group, by name. A removed group stays until all its objects are gone.
                 items:
@@ -1033,6 +1106,11 @@ spec:
                       required:
                       - members
                       type: object
+                    deletedClaims:
+                      description: Claims of its members that somebody has deleted. Each lasts only as long as its pod.
+                      items:
+                        type: string
+                      type: array
                     drain:
                       description: How far a group has been taken out of service.
                       enum:
@@ -1040,6 +1118,11 @@ spec:
                       - Drained
                       nullable: true
                       type: string
+                    featureLevel:
+                      description: Feature level of its data. It never falls, and a release starts only with data up to its own level.
+                      format: int32
+                      nullable: true
+                      type: integer
                     leader:
                       description: Pod of the leader; absent while there is none.
                       nullable: true
@@ -1119,6 +1202,10 @@ spec:
                       - incarnation
                       - pod
                       type: object
+                    release:
+                      description: The release that its brokers run, or ran last. During an upgrade, several, separated by commas.
+                      nullable: true
+                      type: string
                     restart:
                       description: The broker that a roll restarts now. Its absence does not make the cluster Degraded.
                       nullable: true
@@ -1236,6 +1323,23 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              images:
+                description: The images that brokers have run, the newest first. One that cannot open the data any more is not rolled out again.
+                items:
+                  description: An image that brokers have run.
+                  properties:
+                    featureLevelMax:
+                      description: The highest feature level that it supports.
+                      format: int32
+                      type: integer
+                    name:
+                      description: Full name with tag or digest.
+                      type: string
+                  required:
+                  - featureLevelMax
+                  - name
+                  type: object
+                type: array
               listeners:
                 description: The external listeners, by name.
                 items:
@@ -1355,6 +1459,46 @@ spec:
                     description: Brokers that have caught up, out of all brokers, such as `6/6`.
                     type: string
                 type: object
+              tenants:
+                description: The namespaces of `spec.tenants`. One that was removed stays until its users are disabled.
+                items:
+                  description: What the operator reports about a tenant.
+                  properties:
+                    applied:
+                      description: Hash of the entry of `spec.tenants` that the brokers were last seen to follow.
+                      nullable: true
+                      type: string
+                    limitedTopics:
+                      description: The topics that have or had an `unreadRetention` for it.
+                      items:
+                        type: string
+                      type: array
+                    namespace:
+                      description: Name of the namespace.
+                      type: string
+                    stoppedGroups:
+                      description: Its consumer groups that hold a backlog in a shared topic and do not read it.
+                      items:
+                        description: A consumer group that holds a backlog in a topic.
+                        properties:
+                          group:
+                            description: Name of the consumer group.
+                            type: string
+                          topic:
+                            description: Name of the topic.
+                            type: string
+                        required:
+                        - group
+                        - topic
+                        type: object
+                      type: array
+                  required:
+                  - namespace
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - namespace
+                x-kubernetes-list-type: map
               volumeSize:
                 description: 'Size of new volumes: `spec.storage.size`, once all volumes have grown to it. While groups differ, the largest.'
                 maxLength: 32

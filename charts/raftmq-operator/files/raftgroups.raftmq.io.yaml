@@ -55,16 +55,26 @@ spec:
                 description: The RaftCluster whose messages the group consumes.
                 properties:
                   name:
-                    description: Name of a RaftCluster in the same namespace. It cannot be changed.
+                    description: Name of a RaftCluster. It cannot be changed.
                     maxLength: 30
                     minLength: 1
                     type: string
                     x-kubernetes-validations:
                     - message: 'clusterRef.name cannot be changed: create another resource for the other RaftCluster'
                       rule: self == oldSelf
+                  namespace:
+                    description: Its namespace, if that is another one. The RaftCluster must list this one in `spec.tenants`. It cannot be changed.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
                 required:
                 - name
                 type: object
+                x-kubernetes-validations:
+                - message: 'clusterRef.namespace cannot be changed: create another resource for the other RaftCluster'
+                  rule: has(self.__namespace__) == has(oldSelf.__namespace__) && (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)
               consumeBroadcastEnable:
                 description: Whether its members may consume in broadcasting mode, where each member receives every message. True for a new group.
                 nullable: true
@@ -254,6 +264,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              dataId:
+                description: Identifies the data in which a RaftGroup has opened its lane. A cluster with other data gets the lane again.
+                nullable: true
+                type: string
               name:
                 default: ''
                 description: Name that brokers and clients know it by.

@@ -99,12 +99,9 @@ impl Admission<'_> {
         cluster: &ValidCluster,
         step: &Step,
     ) -> Result<(), ApplyError> {
-        let (pod, replaced) = match step {
-            Step::Evict { pod, .. }
-            | Step::DeletePod { pod, .. }
-            | Step::Recover { pod, .. }
-            | Step::Restore { pod, .. } => (pod, Replaced::Pod),
-            Step::Replace { pod, .. } => (pod, Replaced::PodAndClaim),
+        let (pod, replaced) = match (step, step.stopped_pod()) {
+            (_, Some(pod)) => (pod, Replaced::Pod),
+            (Step::Replace { pod, .. }, _) => (pod.as_str(), Replaced::PodAndClaim),
             _ => return Ok(()),
         };
         if !cluster.spec.admission_check || !cluster.groups.contains(step.group()) {

@@ -54,16 +54,17 @@ impl Leader {
         })
     }
 
-    /// Opens a lane. The brokers refuse that for a group that has consumed as an ordinary one, which would lose its backlog.
+    /// Opens a lane. Without `force`, the brokers refuse that for a group that has consumed as an ordinary one, which would lose its backlog.
     pub(crate) async fn open_lane(
         &self,
         lane: &str,
         definition: LaneDefinition,
+        force: bool,
     ) -> Result<(), BrokerError> {
         let request = admin::OpenLaneRequest {
             lane: lane.to_owned(),
             definition: Some(definition),
-            force: false,
+            force,
         };
         self.answer(self.lanes().open_lane(request)).await.map(drop)
     }

@@ -49,6 +49,9 @@ const ANSWER_BYTES_MAX: usize = 128 << 10;
 /// Largest number of members, voters and learners, that a status may list.
 const MEMBERS_MAX: usize = 64;
 
+/// Longest version that is passed on to a status. Unit: characters.
+const RELEASE_LENGTH_MAX: usize = 32;
+
 /// Highest node id that the status of a `RaftCluster` can hold with room for the next one.
 const NODE_ID_MAX: u64 = i64::MAX.unsigned_abs();
 
@@ -130,6 +133,11 @@ pub(crate) struct NodeView {
     pub(crate) security: Option<SecurityView>,
     /// `None` without an archive.
     pub(crate) archive: Option<ArchiveView>,
+    /// Version of its program; empty when not reported.
+    pub(crate) release: String,
+    /// Feature level of its data, and the highest that it supports; 0 when not reported.
+    pub(crate) feature_level: u8,
+    pub(crate) feature_level_max: u8,
 }
 
 /// The security settings in force.
@@ -231,6 +239,9 @@ impl From<admin::NodeStatus> for NodeView {
             ready: status.ready,
             raft_address: status.addresses.unwrap_or_default().raft,
             joint: status.joint,
+            release: status.version.chars().take(RELEASE_LENGTH_MAX).collect(),
+            feature_level: status.feature_level.try_into().unwrap_or(u8::MAX),
+            feature_level_max: status.feature_level_max.try_into().unwrap_or(u8::MAX),
             config_files: status.config_files,
             config_problem: status.config_problem,
             security: status.security.map(SecurityView::from),

@@ -82,9 +82,14 @@ pub(crate) struct Leader {
 
 impl Leader {
     /// Returns the configuration of a topic, if it exists, with what the catalog says of it.
-    pub(crate) async fn topic(&self, topic: &str) -> Result<admin::GetTopicResponse, BrokerError> {
+    pub(crate) async fn topic(
+        &self,
+        topic: &str,
+        with_stopped_groups: bool,
+    ) -> Result<admin::GetTopicResponse, BrokerError> {
         let request = admin::GetTopicRequest {
             topic: topic.to_owned(),
+            with_stopped_groups,
         };
         self.answer(self.client.clone().get_topic(request)).await
     }

@@ -7,7 +7,31 @@ pub use raftmq_api::admin::{PolicyEntry, User};
 use super::BrokerError;
 use super::topics::Leader;
 
+/// Largest list of users that is accepted, about 10,000 of them. Unit: bytes.
+const LIST_BYTES_MAX: usize = 4 << 20;
+
 impl Leader {
+    /// Returns all users without their secrets.
+    pub(crate) async fn users(&self) -> Result<Vec<User>, BrokerError> {
+        let mut client = self
+            .client
+            .clone()
+            .max_decoding_message_size(LIST_BYTES_MAX);
+        let listed = client.list_users(admin::ListUsersRequest::default());
+        Ok(self.answer(listed).await?.users)
+    }
+
+    /// Replaces all of an existing user but its secrets.
+    pub(crate) async fn put_rights(&self, user: User) -> Result<(), BrokerError> {
+        let request = admin::PutUserRequest {
+            user: Some(user),
+            keeps_secrets: true,
+        };
+        self.answer(self.client.clone().put_user(request))
+            .await
+            .map(drop)
+    }
+
     /// Returns the owner of a user, which is empty if it has none; `None` if the user does not exist.
     ///
     /// # Errors
@@ -30,7 +54,10 @@ impl Leader {
     /// # Errors
     /// Fails when the broker cannot be reached or refuses, as it does if the user has another owner.
     pub(crate) async fn put_user(&self, user: User) -> Result<bool, BrokerError> {
-        let request = admin::PutUserRequest { user: Some(user) };
+        let request = admin::PutUserRequest {
+            user: Some(user),
+            keeps_secrets: false,
+        };
         let answer = self.answer(self.client.clone().put_user(request)).await?;
         Ok(answer.changed)
     }

@@ -12,7 +12,6 @@ use k8s_openapi::api::core::v1::{ConfigMap, Container, PersistentVolumeClaim, Po
 use serde_json::json;
 
 use super::{ClaimSettings, GroupInput, archive, group_metadata, hash_of, nulls, pod, security};
-use crate::crd::WhenScaled;
 use crate::names::{ANNOTATION_RESOURCES, ANNOTATION_TEMPLATE, GroupId};
 use crate::observe::Origin;
 use crate::validate::ValidCluster;
@@ -46,11 +45,10 @@ pub(crate) fn stateful_set(
         pod::set_variable(&mut template, "RAFTMQ_PORTS_PUBLISHED", "true");
         template = completed(template, cluster, &group.id);
     }
-    // Both are set in one write, so that hibernation never deletes a volume.
-    let (pods, when_scaled) = if cluster.spec.hibernate {
-        (0, WhenScaled::Retain)
+    let pods = if cluster.spec.hibernate {
+        0
     } else {
-        (group.pods, cluster.spec.storage.when_scaled)
+        group.pods
     };
     StatefulSet {
         metadata: group_metadata(cluster, &group.id, group.id.base()),
@@ -63,10 +61,11 @@ pub(crate) fn stateful_set(
                 type_: Some("OnDelete".to_owned()),
                 rolling_update: None,
             }),
+            // Kubernetes does not know which pods are members, and anybody may scale a StatefulSet.
             persistent_volume_claim_retention_policy: Some(
                 StatefulSetPersistentVolumeClaimRetentionPolicy {
                     when_deleted: Some("Retain".to_owned()),
-                    when_scaled: Some(when_scaled.name().to_owned()),
+                    when_scaled: Some("Retain".to_owned()),
                 },
             ),
             revision_history_limit: Some(REVISIONS),

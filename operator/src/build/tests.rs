@@ -250,7 +250,7 @@ fn a_group_that_hibernates_has_no_pods_and_keeps_its_claims() {
         (&awake["replicas"], &asleep["replicas"]),
         (&json!(3), &json!(0))
     );
-    assert_eq!(awake[policy]["whenScaled"], "Delete");
+    assert_eq!(awake[policy]["whenScaled"], "Retain");
     assert_eq!(asleep[policy]["whenScaled"], "Retain");
     for field in ["replicas", policy] {
         asleep[field] = awake[field].clone();

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::archive::KEEP_HOURS_MAX;
-use super::{ClusterRef, rules};
+use super::{LocalClusterRef, rules};
 
 /// Longest name of a `RaftBackup`. With a time appended, it must fit the brokers' limit of 128. Unit: characters.
 const NAME_LENGTH_MAX: usize = 100;
@@ -45,7 +45,7 @@ const NAME_LENGTH_MAX: usize = 100;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RaftBackupSpec {
     /// The RaftCluster to back up.
-    pub(crate) cluster_ref: ClusterRef,
+    pub(crate) cluster_ref: LocalClusterRef,
 
     /// When further backups follow the first, which is made at once. A cron expression in UTC, such as `30 2 * * *` or
     /// `@daily`. When absent, there is only one backup.

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules;
+use super::tenant::{NAMESPACE_LENGTH_MAX, NAMESPACE_PATTERN};
 use crate::names::CLUSTER_NAME_LENGTH_MAX;
 
 /// The type of the condition in which a `RaftGroup` remembers that it has opened its lane.
@@ -14,8 +15,22 @@ pub(crate) const LANE_OPENED: &str = "LaneOpened";
 
 /// The RaftCluster that it belongs to.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
-#[serde(rename_all = "camelCase")]
+#[x_kube(validation = rules::namespace_stays())]
 pub(crate) struct ClusterRef {
+    /// Name of a RaftCluster. It cannot be changed.
+    #[schemars(length(min = 1, max = CLUSTER_NAME_LENGTH_MAX))]
+    #[x_kube(validation = rules::cluster_stays())]
+    pub(crate) name: String,
+
+    /// Its namespace, if that is another one. The RaftCluster must list this one in `spec.tenants`. It cannot be changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = NAMESPACE_LENGTH_MAX), regex(pattern = NAMESPACE_PATTERN))]
+    pub(crate) namespace: Option<String>,
+}
+
+/// The RaftCluster that it belongs to.
+#[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LocalClusterRef {
     /// Name of a RaftCluster in the same namespace. It cannot be changed.
     #[schemars(length(min = 1, max = CLUSTER_NAME_LENGTH_MAX))]
     #[x_kube(validation = rules::cluster_stays())]
@@ -49,6 +64,9 @@ pub(crate) struct DeclaredStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".to_owned()]))]
     pub(crate) brokers: Vec<AppliedTo>,
+    /// Identifies the data in which a RaftGroup has opened its lane. A cluster with other data gets the lane again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data_id: Option<String>,
     /// Ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".to_owned()]))]

@@ -16,6 +16,7 @@ mod network;
 pub(crate) mod rules;
 mod security;
 mod status;
+mod tenant;
 mod topic;
 mod user;
 
@@ -30,7 +31,9 @@ pub use self::files::definitions;
 pub(crate) use self::{
     archive::{ArchiveStatus, Backup, RestoreFrom, RestorePhase, RestoreStatus},
     backup::{CompletedBackup, RaftBackup, RaftBackupStatus},
-    declared::{AppliedTo, ClusterRef, DeclaredStatus, DeletionPolicy, LANE_OPENED},
+    declared::{
+        AppliedTo, ClusterRef, DeclaredStatus, DeletionPolicy, LANE_OPENED, LocalClusterRef,
+    },
     group::{GroupRetryPolicy, RaftGroup},
     inherited::InheritedMetadata,
     listener::{
@@ -41,10 +44,11 @@ pub(crate) use self::{
     network::{IpFamilyPolicy, NetworkAccess},
     security::{Auth, AuthMode, IssuerRef, SecurityStatus, Tls, TlsMode, TlsStage},
     status::{
-        Bootstrap, BootstrapMember, DrainPhase, GroupStatus, GrpcListenerStatus, ListenerStatus,
-        MemberRole, MemberStatus, MovePhase, RaftClusterStatus, Recovery, Restart,
-        SharedListenerStatus, Summary, VolumeMove,
+        Bootstrap, BootstrapMember, DrainPhase, GroupStatus, GrpcListenerStatus, IMAGES_MAX,
+        KnownImage, ListenerStatus, MemberRole, MemberStatus, MovePhase, RaftClusterStatus,
+        Recovery, Restart, SharedListenerStatus, Summary, VolumeMove,
     },
+    tenant::{StoppedGroup, Tenant, TenantStatus},
     topic::{RaftTopic, TOPIC_NAME_LENGTH_MAX},
     user::{
         Decision, KeyRotation, KeyRotationPhase, KeyRotationStatus, Permission, RaftUser,
@@ -230,7 +234,8 @@ pub(crate) struct RaftClusterSpec {
     #[schemars(length(min = 1, max = 64))]
     pub(crate) restarted_at: Option<String>,
 
-    /// When true, the operator changes nothing in this cluster, but still publishes leaders.
+    /// When true, the operator changes nothing in this cluster, but still publishes leaders and applies
+    /// `storage.whenDeleted: Retain`.
     #[serde(default)]
     pub(crate) paused: bool,
 
@@ -296,6 +301,16 @@ pub(crate) struct RaftClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) auth: Option<Auth>,
 
+    /// Other namespaces whose RaftTopics, RaftGroups and RaftUsers may name this cluster. They need `auth` in mode
+    /// `Enforcing`. Removing one disables its users, and deletes no message.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = tenant::TENANTS_MAX))]
+    #[x_kube(
+        merge_strategy = kube::core::ListMerge::Map(vec!["namespace".to_owned()]),
+        validation = tenant::prefixes_differ()
+    )]
+    pub(crate) tenants: Vec<Tenant>,
+
     /// Continuous backup to object storage, from which the cluster can be restored to any moment. The archive stays
     /// when the RaftCluster is deleted. A change restarts the brokers, one after the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -350,8 +365,7 @@ pub(crate) struct Group {
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Storage {
-    /// Size of the volume, such as `100Gi`. Messages are kept until `fileReservedTime` is over or the volume is nearly
-    /// full. It can grow while the brokers run, if the storage class allows it; if not, it may be set back to
+    /// Size of the volume, such as `100Gi`. It can grow while the brokers run, if the storage class allows it; if not, it may be set back to
     /// `status.volumeSize`. For a size below that, the brokers are replaced one by one.
     #[schemars(schema_with = "size_schema")]
     #[x_kube(validation = rules::size_suffices())]
@@ -393,17 +407,6 @@ pub(crate) enum WhenScaled {
     Retain,
     /// It is deleted. When `replicas` shrinks, this happens after the broker has left its group.
     Delete,
-}
-
-impl WhenScaled {
-    /// Returns the value as Kubernetes spells it.
-    #[must_use]
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Retain => "Retain",
-            Self::Delete => "Delete",
-        }
-    }
 }
 
 /// Image of the brokers.

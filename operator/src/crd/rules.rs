@@ -420,6 +420,15 @@ pub(super) fn cluster_stays() -> Rule {
     )
 }
 
+/// `namespace` is a reserved word of CEL.
+pub(super) fn namespace_stays() -> Rule {
+    rule(
+        "has(self.__namespace__) == has(oldSelf.__namespace__) && \
+         (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)",
+        "clusterRef.namespace cannot be changed: create another resource for the other RaftCluster",
+    )
+}
+
 /// The name of a resource may contain a '.', but that of a topic or group may not.
 pub(super) fn name_is_legal(field: &str, length_max: usize) -> Rule {
     let expression = format!(

@@ -12,11 +12,16 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ArchiveStatus, GROUP_NAME_LENGTH, GROUPS_MAX, RestoreStatus, SecurityStatus};
+use super::{
+    ArchiveStatus, GROUP_NAME_LENGTH, GROUPS_MAX, RestoreStatus, SecurityStatus, TenantStatus,
+};
 
 /// Largest number of groups in a status: those of the specification, and removed ones until nothing is left of them.
 /// The API server needs the bound to estimate the cost of a rule that iterates over them.
 const GROUPS_KNOWN_MAX: usize = 2 * GROUPS_MAX;
+
+/// Largest number of images that a status remembers.
+pub(crate) const IMAGES_MAX: usize = 8;
 
 /// Status of a `RaftCluster`.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Default)]
@@ -64,6 +69,18 @@ pub(crate) struct RaftClusterStatus {
     #[schemars(length(max = GROUPS_KNOWN_MAX))]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".to_owned()]))]
     pub(crate) groups: Vec<GroupStatus>,
+    /// The images that brokers have run, the newest first. One that cannot open the data any more is not rolled out again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) images: Vec<KnownImage>,
+    /// The feature level at which the groups are held: `raftFeatureLevelMax` of `spec.config`, or its former value until a
+    /// roll has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>")]
+    pub(crate) feature_level_max: Option<u8>,
+    /// The namespaces of `spec.tenants`. One that was removed stays until its users are disabled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["namespace".to_owned()]))]
+    pub(crate) tenants: Vec<TenantStatus>,
     /// How far TLS and authentication are turned on; absent without them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) security: Option<SecurityStatus>,
@@ -92,6 +109,17 @@ pub(crate) struct Summary {
     pub(crate) members: String,
     /// The pods of the leaders, separated by commas.
     pub(crate) leading: String,
+}
+
+/// An image that brokers have run.
+#[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct KnownImage {
+    /// Full name with tag or digest.
+    pub(crate) name: String,
+    /// The highest feature level that it supports.
+    #[schemars(with = "i32")]
+    pub(crate) feature_level_max: u8,
 }
 
 /// An external listener.
@@ -137,6 +165,16 @@ pub(crate) struct GroupStatus {
     /// How far the group has been taken out of service; absent while it is in service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) drain: Option<DrainPhase>,
+    /// The release that its brokers run, or ran last. During an upgrade, several, separated by commas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) release: Option<String>,
+    /// Feature level of its data. It never falls, and a release starts only with data up to its own level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>")]
+    pub(crate) feature_level: Option<u8>,
+    /// Claims of its members that somebody has deleted. Each lasts only as long as its pod.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) deleted_claims: Vec<String>,
     /// Pod of the leader; absent while there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) leader: Option<String>,

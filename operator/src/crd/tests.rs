@@ -151,10 +151,10 @@ fn collect_rules<'a>(schema: &'a Value, rules: &mut Vec<&'a Value>) {
 fn every_rule_has_a_message() {
     for (crd, count) in [
         (RaftBackup::crd(), 2),
-        (RaftCluster::crd(), 52),
-        (RaftTopic::crd(), 8),
-        (RaftGroup::crd(), 10),
-        (RaftUser::crd(), 10),
+        (RaftCluster::crd(), 54),
+        (RaftTopic::crd(), 9),
+        (RaftGroup::crd(), 11),
+        (RaftUser::crd(), 11),
     ] {
         let crd = serde_json::to_value(crd).unwrap();
         let mut rules = Vec::new();

@@ -34,6 +34,9 @@ fn view(node_id: u64, role: Role, term: u64, last_index: u64) -> NodeView {
         security: None,
         drain: None,
         archive: None,
+        release: String::new(),
+        feature_level: 0,
+        feature_level_max: 0,
     }
 }
 

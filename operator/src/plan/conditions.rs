@@ -6,7 +6,7 @@
 //! | Available | every group that has served has a leader that takes sends, and its Service leads there |
 //! | Progressing | brokers are created or join; a load balancer is waited for; groups are drained or removed |
 //! | Degraded | a broker is unreachable, behind, without its data or has a problem; or a name is taken |
-//! | ConfigApplied | every broker runs with the newest specification |
+//! | ConfigApplied | nothing of the newest specification is pending |
 //! | Paused | `spec.paused` |
 //! | SecurityApplied | `spec.tls` and `spec.auth` are in force, and nothing is being rotated; absent if both are `Disabled` |
 //! | Spread | the members of each group run on different nodes; absent for single brokers, and no part of Ready |
@@ -20,6 +20,7 @@ use k8s_openapi::{
 
 use super::{
     additions, archive,
+    deleted_claims::CLAIM_DELETED,
     findings::NOT_READY,
     group::{Assessment, Finding},
     hibernation::HIBERNATED,
@@ -29,6 +30,7 @@ use super::{
     roll::ROLLING,
     security::Security,
     spread::SPREAD,
+    unapplied::PENDING,
 };
 use crate::{
     cache::Gap,
@@ -185,12 +187,16 @@ pub(super) struct Found<'a> {
     pub(super) security: &'a Security,
     /// Errors of the API server, in its words.
     pub(super) refused: &'a [String],
-    /// What external listeners wait for.
+    /// What external listeners, claims and tenants wait for.
     pub(super) pending: &'a [Finding],
     /// Work in progress that does not affect clients.
     pub(super) aside: &'a [Finding],
     /// Which brokers do not have the newest of the keys that take effect at runtime.
     pub(super) behind: Option<&'a Finding>,
+    /// Why the image of the specification is not rolled out.
+    pub(super) old_image: Option<&'a Finding>,
+    /// What is left to do of the specification, besides objects and new pods.
+    pub(super) unapplied: &'a [String],
     /// Whether `spec.paused` prevents pending writes.
     pub(super) is_held: bool,
     /// Whether a StatefulSet is written in this pass, or in a later one.
@@ -233,8 +239,9 @@ pub(super) fn judge(cluster: &ValidCluster, found: &Found<'_>) -> Verdicts {
         from_causes("Degraded", ConditionStatus::True, &trouble).unwrap_or_else(|| healthy(groups));
     // What keeps the cluster from being ready, the cause before the effect.
     let config = config_applied(cluster, found);
-    // A refused write is already listed there.
-    let is_new = config.truth != ConditionStatus::True && config.reason != "WriteRefused";
+    // A refused write is already listed there, and so is what is pending if clients may miss it.
+    let is_listed = ["WriteRefused", PENDING].contains(&config.reason.as_str());
+    let is_new = config.truth != ConditionStatus::True && !is_listed;
     let not_applied = is_new.then(|| Cause {
         reason: config.reason.clone(),
         message: config.message.clone(),
@@ -385,7 +392,7 @@ fn healthy(groups: &[Assessment]) -> Verdict {
 /// Returns the severity of a reason, the most severe first: a lost disk needs a person, a lagging broker does not.
 fn gravity(reason: &str) -> u8 {
     match reason {
-        "NameTaken" => 0,
+        CLAIM_DELETED | "NameTaken" => 0,
         "WriteRefused" => 1,
         "DiskLost" => 2,
         "MembersDiffer" | "ImageTooOld" | "SecretUnreadable" => 3,
@@ -453,6 +460,9 @@ fn config_applied(cluster: &ValidCluster, found: &Found<'_>) -> Verdict {
             message,
         );
     }
+    if let Some(Finding { reason, message }) = found.old_image {
+        return verdict("ConfigApplied", ConditionStatus::False, reason, message);
+    }
     let groups = found.groups;
     let outdated: Option<Vec<&Vec<String>>> =
         groups.iter().map(|group| group.outdated.as_ref()).collect();
@@ -474,6 +484,12 @@ fn config_applied(cluster: &ValidCluster, found: &Found<'_>) -> Verdict {
             behind.reason,
             message,
         );
+    }
+    let mut unapplied = found.unapplied.to_vec();
+    unapplied.extend(found.taken.iter().map(|taken| name_taken(taken).message));
+    if pods.is_empty() && !unapplied.is_empty() {
+        let message = unapplied.join("; ");
+        return verdict("ConfigApplied", ConditionStatus::False, PENDING, message);
     }
     if pods.is_empty() {
         let message = "every pod runs with the newest specification";

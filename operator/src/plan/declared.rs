@@ -6,22 +6,23 @@ use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
 
-use crate::crd::{AppliedTo, AuthMode, DeclaredStatus, DeletionPolicy, RaftCluster};
+use crate::crd::{AppliedTo, AuthMode, DeclaredStatus, DeletionPolicy, RaftCluster, Tenant};
 
 use super::conditions::{merge, readiness};
 use super::lanes;
 use super::notices::{Notice, normal, warning};
 use super::settings::Settings;
+use super::tenants::Fitness;
 
 /// How long a resource that is being deleted waits for unreachable brokers. The deletion of a namespace waits for all
-/// of its resources.
+/// of its resources. That of a tenant has no limit, because its cluster outlasts the namespace.
 pub(crate) const DELETION_PATIENCE: Duration = Duration::from_mins(2);
 
 /// Bounds of the back-off before unreachable brokers are asked again.
 const AWAY_AGAIN_MIN: Duration = Duration::from_secs(2);
 const AWAY_AGAIN_MAX: Duration = Duration::from_mins(1);
 
-/// Longest time until a resize, or a lane whose end is awaited, is looked at again.
+/// Longest time until a resize, or a lane that is not open yet, is looked at again.
 const RESIZING_AGAIN_MAX: Duration = Duration::from_secs(5);
 
 /// Reason of a problem that may disappear by itself.
@@ -45,12 +46,13 @@ const NOT_FOUND: &str = "ClusterNotFound";
 const DELETED: &str = "ClusterDeleted";
 
 /// Reasons that may go away without a change of the resource or its cluster.
-const PASSING: [&str; 7] = [
+const PASSING: [&str; 8] = [
     AWAY,
     PENDING,
     RESIZING,
     QUEUES_IN_USE,
     lanes::OPENING,
+    lanes::REOPENING,
     lanes::REFUSED,
     lanes::NOT_ENDED,
 ];
@@ -163,6 +165,10 @@ pub(crate) struct ClusterFacts {
     pub(crate) has_archive: bool,
     /// The certificates that its clients trust, as PEM.
     pub(crate) ca: Option<String>,
+    /// Changes when the cluster begins with other data: a data folder that its first group was formed from.
+    pub(crate) data_id: Option<String>,
+    tenants: Vec<Tenant>,
+    fitness: Fitness,
 }
 
 impl ClusterFacts {
@@ -192,7 +198,18 @@ impl ClusterFacts {
             enforces_auth: security.is_some_and(|security| security.auth == AuthMode::Enforcing),
             has_archive: cluster.spec.backup.is_some(),
             ca: None,
+            data_id: status.and_then(|status| {
+                let founders = status.groups.first()?.bootstrap.as_ref()?.members.iter();
+                founders.map(|member| member.incarnation.clone()).min()
+            }),
+            tenants: cluster.spec.tenants.clone(),
+            fitness: status.map(Fitness::of).unwrap_or_default(),
         }
+    }
+
+    pub(crate) fn tenant(&self, namespace: &str) -> Option<&Tenant> {
+        let mut tenants = self.tenants.iter();
+        tenants.find(|tenant| tenant.namespace == namespace)
     }
 }
 
@@ -233,6 +250,61 @@ pub(crate) fn blocker(name: &str, cluster: Option<&ClusterFacts>) -> Option<Prob
         format!("RaftCluster {name} hibernates: its brokers are updated when it wakes up");
     let problem = Problem::new(HIBERNATES, message);
     cluster.hibernates.then_some(problem)
+}
+
+/// A cluster as the resources of one namespace may use it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Access {
+    /// Empty if there is none for them.
+    pub(crate) cluster: ClusterFacts,
+    /// The entry of the namespace, unless that is the cluster's own.
+    pub(crate) tenant: Option<Tenant>,
+    /// What prevents all changes.
+    pub(crate) blocker: Option<Problem>,
+    /// Why the cluster takes no tenants.
+    pub(crate) refusal: Option<Problem>,
+}
+
+impl Access {
+    /// `home` and `name` are those of the cluster. A stranger does not learn whether it exists.
+    pub(crate) fn of(
+        namespace: &str,
+        (home, name): (&str, &str),
+        cluster: Option<ClusterFacts>,
+    ) -> Self {
+        let mut access = Self {
+            blocker: blocker(name, cluster.as_ref()),
+            cluster: cluster.unwrap_or_default(),
+            ..Self::default()
+        };
+        let is_unreadable = !access.cluster.is_readable && !access.has_no_cluster();
+        if namespace == home || is_unreadable {
+            return access;
+        }
+        access.tenant = access.cluster.tenant(namespace).cloned();
+        if access.tenant.is_none() {
+            let message = format!(
+                "namespace {home} has no RaftCluster {name} that lists namespace {namespace} in spec.tenants"
+            );
+            return Self {
+                blocker: Some(Problem::new(NOT_FOUND, message)),
+                ..Self::default()
+            };
+        }
+        let fitness = access.cluster.fitness;
+        let problem = |reason| fitness.obstacle().map(|why| Problem::new(reason, why));
+        match fitness {
+            Fitness::Unknown => access.blocker = access.blocker.or(problem(AWAY)),
+            Fitness::Unenforced => access.refusal = problem("NotEnforced"),
+            Fitness::TooOld => access.refusal = problem(TOO_OLD),
+            Fitness::Fit => {}
+        }
+        access
+    }
+
+    pub(crate) fn has_no_cluster(&self) -> bool {
+        self.blocker.as_ref().is_some_and(Problem::has_no_cluster)
+    }
 }
 
 /// Why a configuration is written.
@@ -401,7 +473,10 @@ pub(crate) fn status(
 ) -> DeclaredStatus {
     let problems = outcome.problems();
     let ready = match problems.first() {
-        Some(first) => readiness(false, first.reason, joined(&problems)),
+        Some(first) => {
+            let is_ready = problems.iter().all(|one| one.reason == lanes::REOPENING);
+            readiness(is_ready, first.reason, joined(&problems))
+        }
         None => readiness(true, "Applied", "every broker name has it as specified"),
     };
     let applied_before = |name: &String| {
@@ -435,6 +510,7 @@ pub(crate) fn status(
         name: name.to_owned(),
         applied,
         brokers,
+        data_id: before.data_id.clone(),
         conditions: merge(&before.conditions, ready, Some(generation), now),
     }
 }
@@ -449,10 +525,9 @@ pub(crate) fn again(
 ) -> Option<Duration> {
     let mut problems = outcome.problems().into_iter();
     let first = problems.find(|problem| PASSING.contains(&problem.reason))?;
-    let most = if [RESIZING, lanes::NOT_ENDED].contains(&first.reason) {
-        RESIZING_AGAIN_MAX
-    } else {
-        AWAY_AGAIN_MAX
+    let most = match first.reason {
+        AWAY | PENDING | QUEUES_IN_USE => AWAY_AGAIN_MAX,
+        _ => RESIZING_AGAIN_MAX,
     };
     Some(back_off(status, now).min(most))
 }
@@ -465,7 +540,7 @@ pub(super) fn back_off(status: &DeclaredStatus, now: Timestamp) -> Duration {
 }
 
 /// Returns the time from `since` to `now`; zero if the clocks disagree.
-pub(super) fn elapsed(since: Timestamp, now: Timestamp) -> Duration {
+pub(crate) fn elapsed(since: Timestamp, now: Timestamp) -> Duration {
     now.duration_since(since).try_into().unwrap_or_default()
 }
 
@@ -485,8 +560,8 @@ pub(crate) enum Standing {
 pub(crate) enum Deletion {
     /// Delete it at the brokers.
     AtBrokers,
-    /// Ask the brokers again later.
-    Retry,
+    /// Ask the brokers again later; holds what it waits for.
+    Retry(String),
     /// Remove the finalizer. Holds the reason if something unexpectedly stays at the brokers.
     Release(Option<String>),
 }
@@ -497,8 +572,7 @@ pub(crate) fn deletion(
     policy: DeletionPolicy,
     standing: &Standing,
     blocker: Option<&Problem>,
-    deleted_at: Timestamp,
-    now: Timestamp,
+    is_patient: bool,
 ) -> Deletion {
     match (policy, standing, blocker) {
         (DeletionPolicy::Retain, _, _) | (_, Standing::Younger(_), _) => Deletion::Release(None),
@@ -506,23 +580,17 @@ pub(crate) fn deletion(
             Deletion::Release(Some(format!("{heir} declares it too")))
         }
         (_, Standing::Only, None) => Deletion::AtBrokers,
-        (_, Standing::Only, Some(problem)) => after_failure(&[problem], deleted_at, now),
+        (_, Standing::Only, Some(problem)) => after_failure(&[problem], is_patient),
     }
 }
 
 /// Decides what to do after the brokers failed to delete it. If the cluster is gone, there is nothing to wait for.
 #[must_use]
-pub(crate) fn after_failure(
-    problems: &[&Problem],
-    deleted_at: Timestamp,
-    now: Timestamp,
-) -> Deletion {
-    let is_over = elapsed(deleted_at, now) >= DELETION_PATIENCE
-        || problems.iter().any(|problem| problem.has_no_cluster());
-    if !is_over {
-        return Deletion::Retry;
+pub(crate) fn after_failure(problems: &[&Problem], is_patient: bool) -> Deletion {
+    match is_patient && !problems.iter().any(|problem| problem.has_no_cluster()) {
+        true => Deletion::Retry(joined(problems)),
+        false => Deletion::Release(Some(joined(problems))),
     }
-    Deletion::Release(Some(joined(problems)))
 }
 
 pub(crate) fn joined(problems: &[&Problem]) -> String {

@@ -266,16 +266,19 @@ fn a_resource_goes_in_the_end_whatever_the_brokers_do() {
     let away = Problem::away("nobody leads");
     let gone = blocker("orders", None).unwrap();
     let left = |why: &str| Deletion::Release(Some(why.to_owned()));
-    let next =
-        |standing, problem, now| deletion(DeletionPolicy::Delete, standing, problem, NOW, now);
-    assert_eq!(next(&only, None, NOW), Deletion::AtBrokers);
-    assert_eq!(next(&younger, None, NOW), Deletion::Release(None));
-    assert_eq!(next(&oldest, None, NOW), left("other declares it too"));
-    assert_eq!(next(&only, Some(&gone), NOW), left(&gone.message));
-    assert_eq!(next(&only, Some(&away), NOW), Deletion::Retry);
-    let over = later(DELETION_PATIENCE);
-    assert_eq!(next(&only, Some(&away), over), left("nobody leads"));
-    let kept = deletion(DeletionPolicy::Retain, &only, None, NOW, NOW);
+    let next = |standing, problem, is_patient| {
+        deletion(DeletionPolicy::Delete, standing, problem, is_patient)
+    };
+    assert_eq!(next(&only, None, true), Deletion::AtBrokers);
+    assert_eq!(next(&younger, None, true), Deletion::Release(None));
+    assert_eq!(next(&oldest, None, true), left("other declares it too"));
+    assert_eq!(next(&only, Some(&gone), true), left(&gone.message));
+    assert_eq!(
+        next(&only, Some(&away), true),
+        Deletion::Retry(away.message.clone())
+    );
+    assert_eq!(next(&only, Some(&away), false), left("nobody leads"));
+    let kept = deletion(DeletionPolicy::Retain, &only, None, true);
     assert_eq!(kept, Deletion::Release(None));
 }
 
@@ -308,4 +311,31 @@ fn a_cluster_wakes_its_topics_for_what_they_can_do_something_about() {
     assert!(problem.is_pause(), "what was well stays so: {problem:?}");
     assert!(wakes(Some(&before), Some(&grown)));
     assert!(wakes(Some(&before), None) && wakes(None, Some(&before)));
+}
+
+#[test]
+fn a_stranger_cannot_tell_a_cluster_from_none_and_a_tenant_needs_users() {
+    let shop = serde_json::json!({"namespace": "shop", "prefix": "shop-"});
+    let cluster = |fitness| ClusterFacts {
+        is_readable: true,
+        tenants: vec![serde_json::from_value(shop.clone()).unwrap()],
+        fitness,
+        ..ClusterFacts::default()
+    };
+    let access = |namespace, cluster| Access::of(namespace, ("mq", "orders"), cluster);
+    let stranger = access("other", Some(cluster(Fitness::Fit)));
+    assert!(stranger.has_no_cluster() && stranger.cluster == ClusterFacts::default());
+    assert_eq!(stranger.blocker, access("other", None).blocker);
+    for (namespace, fitness, expected) in [
+        ("mq", Fitness::Unenforced, (None, None)),
+        ("shop", Fitness::Fit, (None, None)),
+        ("shop", Fitness::Unknown, (Some(AWAY), None)),
+        ("shop", Fitness::Unenforced, (None, Some("NotEnforced"))),
+        ("shop", Fitness::TooOld, (None, Some(TOO_OLD))),
+    ] {
+        let access = access(namespace, Some(cluster(fitness)));
+        assert_eq!(access.tenant.is_some(), namespace == "shop");
+        let reason = |problem: Option<Problem>| problem.map(|one| one.reason);
+        assert_eq!((reason(access.blocker), reason(access.refusal)), expected);
+    }
 }

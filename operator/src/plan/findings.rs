@@ -14,7 +14,7 @@ use super::group::Finding;
 use super::lifecycle::Formed;
 use super::roll::ROLLING;
 use super::seats::{Seat, membership, newest_leader, pod_with_trouble, role};
-use super::{recovery, restarts, restore, slaves};
+use super::{deleted_claims, recovery, restarts, restore, slaves};
 
 /// Reason while Kubernetes does not consider the pod of a healthy broker ready, which is normal for a moment after
 /// every start.
@@ -203,7 +203,7 @@ pub(super) fn trouble(
     starting: &[&str],
 ) -> Vec<Finding> {
     let (group, world, seats) = (formed.group, formed.world, formed.seats);
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(deleted_claims::finding(formed));
     let copied = recovery::volumes_copied(group, seats).filter(|_| status.leader.is_none());
     findings.extend(copied.or_else(|| strangers(group, seats)));
     findings.extend(world.view.refusal.as_ref().map(|refusal| Finding {

@@ -17,8 +17,8 @@ use super::lifecycle::{self, Formed, Next};
 use super::seats::{Seat, mark_lost_disks, newest_leader, role, seats};
 use super::step::RESIZE;
 use super::{
-    Failure, Input, Step, archive, findings, hibernation, listeners, moving, problems, recovery,
-    restarts, restore, roll,
+    Failure, Input, Step, archive, deleted_claims, findings, hibernation, listeners, moving,
+    problems, recovery, releases, restarts, restore, roll, unapplied, volumes,
 };
 
 /// A finding about one group that a person should know about or act on.
@@ -56,6 +56,10 @@ pub(super) struct Assessment {
     pub(super) step: Option<Step>,
     /// A step that is due but has failed, and so lets others go first.
     pub(super) held_back: Option<Step>,
+    /// The request for a larger volume, which waits for nothing.
+    pub(super) growth: Option<Step>,
+    /// What it lacks of the specification, besides new pods.
+    pub(super) unapplied: Vec<String>,
 }
 
 impl Assessment {
@@ -105,6 +109,11 @@ pub(super) fn assess(
     };
     let mut status = status(group, world, &seats, before, bootstrap, next_node_id);
     status.recovery = recovery;
+    releases::note(
+        &seats,
+        Some(before).filter(|_| restart.is_none()),
+        &mut status,
+    );
     status.restore = restore::finish(restore, status.bootstrap.is_some());
     let leader = newest_leader(&seats).map(|(_, view)| view);
     status.archive = archive::status(cluster, leader, before.archive.as_ref());
@@ -125,13 +134,18 @@ pub(super) fn assess(
     }
     status.volume_move = moving::record(formed);
     status.restart = restarts::follow(formed, before.restart.as_ref(), input.now);
-    let next = next(formed, is_formed, before, &status);
+    status.deleted_claims = deleted_claims::names(formed);
+    let next = deleted_claims::guard(formed, next(formed, is_formed, before, &status));
+    // A move replaces the volumes, whose class may not let them grow.
+    let is_moving = status.volume_move.is_some() || before.volume_move.is_some();
     let starting = findings::starting(formed, input.status, input.now);
     Assessment {
         is_whole: seats.iter().all(|seat| formed.is_up(&seat.pod)),
         is_rolling: next.is_rolling,
         is_hibernating: false,
         held_back: next.held_back,
+        growth: volumes::grow_claim(formed).filter(|_| !is_moving),
+        unapplied: unapplied::of_group(formed, &status),
         unavailable: findings::unavailable(formed, &status)
             .map(|found| problems::unless_locked_out(found, &status, diagnostics)),
         progress: next
@@ -242,18 +256,14 @@ fn status(
         .map(|ip| std::net::SocketAddr::new(ip, PORT_REMOTING).to_string());
     GroupStatus {
         name: group.group.clone(),
-        drain: None,
         leader: leader.map(|(seat, _)| seat.pod.clone()),
         term: leader.and_then(|(_, view)| i64::try_from(view.term).ok()),
         leader_address: leader_address.or_else(|| before.leader_address.clone()),
         members: members.collect(),
         next_node_id: i64::try_from(next_node_id).ok(),
         bootstrap,
-        recovery: None,
         volume_move: before.volume_move.clone(),
-        archive: None,
-        restore: None,
-        restart: None,
+        ..GroupStatus::default()
     }
 }
 

@@ -11,7 +11,7 @@ use crate::validate::ValidCluster;
 
 use super::group::{Assessment, Finding};
 use super::lifecycle::{self, Formed};
-use super::{Step, archive, findings};
+use super::{Step, archive, findings, unapplied};
 
 /// Reason when the brokers are stopped because of hibernation.
 pub(super) const HIBERNATED: &str = "Hibernated";
@@ -43,8 +43,12 @@ pub(super) fn assess(formed: Formed<'_>, status: &GroupStatus) -> Assessment {
         slices: world.slices.clone(),
     });
     let newest = set.and_then(|set| set.revision.as_ref());
+    let mut unapplied = unapplied::of_group(formed, status);
+    unapplied.extend(progress.as_ref().map(|progress| progress.message.clone()));
     Assessment {
         status: status.clone(),
+        growth: None,
+        unapplied,
         unavailable,
         progress,
         trouble: Vec::new(),

@@ -3,6 +3,8 @@
 //! Each generation of the specification opens its lane once. The brokers cannot tell who has closed a lane, so the
 //! condition `LaneOpened` records how far that opening has come. It is written before the first call, and stays until the
 //! resource has closed its lane. A lane that the resource has never declared is left alone.
+//!
+//! The record is about one cluster's data, which `status.dataId` names. Other data that has never had the lane gets it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +19,13 @@ use crate::crd::{DeclaredStatus, LANE_OPENED};
 
 /// Reason while a broker name has yet to open the lane.
 pub(super) const OPENING: &str = "LaneOpening";
+/// Reason while a lane that was closed before this specification waits for its canary. The resource is ready then, because
+/// people and tools start the canary only after that.
+pub(super) const REOPENING: &str = "LaneReopening";
 /// Reason when the brokers do not open the lane now, for example because its base is missing.
 pub(super) const REFUSED: &str = "LaneRefused";
 /// Reason while an opening or a deletion waits for the end of a lane.
-pub(super) const NOT_ENDED: &str = "LaneNotEnded";
+pub(crate) const NOT_ENDED: &str = "LaneNotEnded";
 
 /// The beginning of the attributes in which brokers keep lanes.
 const PREFIX: &str = "lane.";
@@ -37,6 +42,8 @@ enum Stage {
     Opening,
     /// An earlier lane of the group had ended.
     Reopening,
+    /// The resource had the lane in other data. Its canary may have consumed as an ordinary group since.
+    Restoring,
     Opened,
 }
 
@@ -45,6 +52,7 @@ impl Stage {
         match self {
             Self::Opening => "Opening",
             Self::Reopening => "Reopening",
+            Self::Restoring => "Restoring",
             Self::Opened => "Opened",
         }
     }
@@ -61,12 +69,27 @@ impl Record {
     pub(crate) fn of(status: &DeclaredStatus) -> Option<Self> {
         let mut conditions = status.conditions.iter();
         let condition = conditions.find(|one| one.type_ == LANE_OPENED)?;
-        let mut stages = [Stage::Opening, Stage::Reopening].into_iter();
+        let mut stages = [Stage::Opening, Stage::Reopening, Stage::Restoring].into_iter();
         let stage = stages.find(|stage| stage.reason() == condition.reason);
         Some(Self {
             generation: condition.observed_generation.unwrap_or_default(),
             stage: stage.unwrap_or(Stage::Opened),
         })
+    }
+
+    /// Returns what is left of the record in a cluster with other data. One whose volumes were kept knows the lane.
+    pub(crate) fn in_other_data(self, generation: i64, views: &Views) -> Self {
+        let is_new = names_where(views, |phase| *phase == Phase::NoLane).len() == views.len();
+        let stage = Stage::Restoring;
+        if is_new && matches!(self.stage, Stage::Opened | Stage::Restoring) {
+            return Self { generation, stage };
+        }
+        self
+    }
+
+    /// Whether the lane is opened although its group has consumed. The base is owed all that the group gives up.
+    pub(crate) fn may_force(self) -> bool {
+        self.stage == Stage::Restoring
     }
 }
 
@@ -141,7 +164,7 @@ pub(crate) fn declared(
     let was_closed = match stage {
         None => false,
         Some(Stage::Reopening) => is_in_the_way,
-        Some(Stage::Opening) => is_in_the_way || has(&Phase::Ended),
+        Some(Stage::Opening | Stage::Restoring) => is_in_the_way || has(&Phase::Ended),
         // Its group may have been deleted since.
         Some(Stage::Opened) => {
             is_in_the_way || has(&Phase::Ended) || !has(&open) && problems.is_empty()
@@ -155,10 +178,14 @@ pub(crate) fn declared(
         };
     }
     if is_in_the_way {
+        let problem = match before.is_none() && unlike.is_empty() && problems.is_empty() {
+            true => reopening(lane),
+            false => not_ended("it opens as specified", lane),
+        };
         return LanePlan {
             close: unlike,
             record: before,
-            problems: for_all(views, &not_ended("it opens as specified", lane)),
+            problems: for_all(views, &problem),
             ..LanePlan::default()
         };
     }
@@ -206,18 +233,15 @@ pub(crate) fn withdrawn(before: Option<Record>, views: &Views) -> LanePlan {
 }
 
 /// Decides what to do with a resource that is being deleted, after these problems with closing its lane; `None` if there
-/// are none.
-pub(crate) fn after_closing(
-    problems: &[Problem],
-    since: Timestamp,
-    now: Timestamp,
-) -> Option<Deletion> {
+/// are none. There is no time limit: the messages of an open lane without a resource would reach nobody.
+pub(crate) fn after_closing(problems: &[Problem]) -> Option<Deletion> {
     let problems = Vec::from_iter(problems);
-    (!problems.is_empty()).then(|| match after_failure(&problems, since, now) {
+    (!problems.is_empty()).then(|| match after_failure(&problems, true) {
+        Deletion::Retry(why) => Deletion::Retry(format!("its lane is not closed yet: {why}")),
         Deletion::Release(Some(why)) => {
             Deletion::Release(Some(format!("its lane may still be open, because {why}")))
         }
-        other => other,
+        other @ (Deletion::AtBrokers | Deletion::Release(None)) => other,
     })
 }
 
@@ -231,7 +255,7 @@ pub(crate) fn holds_deletion(group: &str, views: &Views) -> Option<Problem> {
     Some(not_ended("the group is deleted", lanes.first()?))
 }
 
-/// Whether a deletion has waited for the end of a lane. That may take days, so it must not give up at the first election.
+/// Whether a deletion has waited for the end of a lane.
 pub(crate) fn has_held_deletion(status: &DeclaredStatus) -> bool {
     let ready = status.ready();
     ready.is_some_and(|ready| ready.reason == NOT_ENDED)
@@ -282,6 +306,14 @@ fn closed_by_others() -> Problem {
     let message = "somebody has closed or removed the lane; the operator opens it again only \
                    after a change of the specification";
     Problem::new("LaneClosed", message)
+}
+
+fn reopening(lane: &str) -> Problem {
+    let message = format!(
+        "lane {lane} was closed before, and opens again once it has ended: start its canary, which consumes what \
+         is left in it. Until then the base gets the marked messages"
+    );
+    Problem::new(REOPENING, message)
 }
 
 fn not_ended(what: &str, lane: &str) -> Problem {

@@ -2,7 +2,7 @@
 
 use super::Phase::{Closed, Ended, NoLane};
 use super::*;
-use crate::plan::declared::{DELETION_PATIENCE, Outcome, again, status};
+use crate::plan::declared::{DELETION_PATIENCE, Outcome, again, blocker, status};
 use crate::plan::writes::Seen;
 
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
@@ -145,17 +145,67 @@ fn a_lane_is_remembered_until_every_name_has_closed_it() {
     let done = withdrawn(before, &views([Closed, Ended]));
     assert_eq!(done, LanePlan::default());
 
-    assert_eq!(after_closing(&[], NOW, NOW), None);
-    assert_eq!(after_closing(&[away()], NOW, NOW), Some(Deletion::Retry));
-    let why = "its lane may still be open, because b has no leader".to_owned();
-    let over = after_closing(&[away()], NOW, NOW + DELETION_PATIENCE);
-    assert_eq!(over, Some(Deletion::Release(Some(why))));
+    assert_eq!(after_closing(&[]), None);
+    let why = "its lane is not closed yet: b has no leader".to_owned();
+    assert_eq!(after_closing(&[away()]), Some(Deletion::Retry(why)));
+    let gone = after_closing(&[blocker("orders", None).unwrap()]);
+    assert!(matches!(gone, Some(Deletion::Release(Some(_)))));
+}
+
+#[test]
+fn other_data_gets_the_lane_unless_it_has_had_it() {
+    let after = |views: &Views| {
+        let before = record(2, Stage::Opened).in_other_data(2, views);
+        let plan = plan(Some(before), views);
+        (
+            plan.open.len(),
+            before.may_force(),
+            reasons(&plan)[0].to_owned(),
+        )
+    };
+    assert_eq!(
+        after(&views([NoLane, NoLane])),
+        (2, true, OPENING.to_owned())
+    );
+    assert_eq!(
+        after(&views([Ended, NoLane])),
+        (0, false, "LaneClosed".to_owned())
+    );
+    assert_eq!(
+        after(&with_b(NoLane, Err(away()))),
+        (0, false, away().reason.to_owned())
+    );
+    let refused = record(2, Stage::Opening).in_other_data(2, &views([NoLane, NoLane]));
+    assert!(!refused.may_force(), "that group has never been a canary");
+}
+
+#[test]
+fn a_resource_that_comes_back_lets_its_canary_start_and_then_opens_the_lane() {
+    let waiting = plan(None, &views([Closed, Ended]));
+    let problems = waiting
+        .problems
+        .into_iter()
+        .map(|(name, one)| (name, Err(one)));
+    let outcome = Outcome::Asked(problems.collect());
+    let told = status("canary", 2, &DeclaredStatus::default(), &outcome, NOW);
+    assert!(told.is_ready() && again(&told, &outcome, NOW).is_some());
+    assert_eq!(told.ready().unwrap().reason, REOPENING);
+    let ended = views([Ended, Ended]);
+    assert_eq!(
+        plan(plan(waiting.record, &ended).record, &ended).open,
+        ["a", "b"]
+    );
 }
 
 #[test]
 fn the_record_outlasts_other_changes_of_the_status() {
     let mut before = DeclaredStatus::default();
-    for stage in [Stage::Opening, Stage::Reopening, Stage::Opened] {
+    for stage in [
+        Stage::Opening,
+        Stage::Reopening,
+        Stage::Restoring,
+        Stage::Opened,
+    ] {
         store(&mut before, Some(record(1, stage)), NOW);
         let mut after = status("canary", 2, &before, &Outcome::Blocked(away()), NOW);
         assert_eq!(Record::of(&after), Some(record(1, stage)));

@@ -1,4 +1,4 @@
-//! The next step of a formed group: membership changes, rolls of pods with an older specification, and growing volumes.
+//! The next step of a formed group: membership changes, rolls of pods with an older specification, and claim templates.
 //! Pure, and derived from the observed state alone: no step is remembered.
 //!
 //! Invariants, whatever the observed state:
@@ -171,29 +171,19 @@ pub(super) fn next(formed: Formed<'_>) -> Next {
     } else {
         (None, growth)
     };
-    // A roll that waits or has stopped takes no step, which is a chance to request the larger volume again.
-    let larger = step
-        .clone()
-        .filter(|step| matches!(step, Step::GrowClaim { .. }));
-    let roll = || {
-        let next = roll::next(formed, &lead)?;
-        Some(Next {
-            step: next.step.or(larger),
-            ..next
-        })
-    };
     let members = || match formed.cluster.spec.mode {
         Mode::Raft => change_members(formed, &lead),
         Mode::MasterSlave => slaves::next(formed, &lead),
     };
     let next = roll::replace_stuck(formed).or_else(members);
+    let next = Next::or_step(next, || claims::of_former_member(formed, &lead));
     // A new member may be waiting for a volume that only the move can give it.
     let next = match formed.moving {
         Some(_) if growth.is_some() => Next::or_step(next, || growth),
         _ => next.or(growth),
     };
     let next = next
-        .or_else(roll)
+        .or_else(|| roll::next(formed, &lead))
         .or(late_growth)
         .or_else(|| roll::tidy_up(formed))
         .unwrap_or_default();
@@ -252,6 +242,10 @@ fn scale_in(formed: Formed<'_>, lead: &Lead<'_>) -> Option<Next> {
         names.join(", "),
         formed.group.group
     );
+    if formed.is_at_risk() {
+        let message = format!("{message}; those that stay need lasting volumes first");
+        return Some(Next::new(None, "ScalingIn", message));
+    }
     // Shrinking an unhealthy group would leave it less fault-tolerant than its owner believes.
     if let Some(unwell) = formed
         .seats
@@ -459,7 +453,9 @@ pub(super) fn to_replace(
         let is_there = |pod: &PodFacts| !pod.terminating || pod.is_overdue;
         let is_asked = facts.is_some_and(|pod| is_asked(seat, pod) && is_there(pod));
         let others = voters.iter().copied().filter(|id| *id != seat.node_id);
+        let is_needed = formed.is_at_risk() && seat.is_well() && !formed.loses_volume(&seat.pod);
         is_asked
+            && !is_needed
             && !is_slave_given_up
             && seat.is_wanted
             && seat.given_up.is_none()
@@ -489,7 +485,7 @@ pub(super) fn to_keep(formed: Formed<'_>) -> Option<(usize, u64)> {
 }
 
 /// Returns the number of pods that the StatefulSet should have. A leaving broker keeps its pod until it is no longer a
-/// member (a master until another one has taken over), and until its volume can be deleted with the pod.
+/// member (a master until another one has taken over), and while the volume of one that stays is at risk.
 pub(super) fn pods(formed: Formed<'_>) -> u32 {
     let lead = formed.lead().filter(|lead| !lead.view.joint);
     let is_member = |seat: &Seat| match (&lead, formed.cluster.spec.mode) {
@@ -502,9 +498,10 @@ pub(super) fn pods(formed: Formed<'_>) -> u32 {
         (Some(lead), Mode::MasterSlave) => lead.seat.pod == seat.pod,
     };
     let mut leaving = formed.seats.iter();
-    let holds = |seat: &Seat| claims::holds(formed.cluster, formed.group, formed.world, &seat.pod);
+    let has = formed.world.set.as_ref().map_or(0, |set| set.replicas);
+    let is_held = |seat: &Seat| formed.is_at_risk() && formed.group.ordinal(&seat.pod) < Some(has);
     let last = leaving
-        .rposition(|seat| seat.is_spare || !seat.is_wanted && (is_member(seat) || holds(seat)));
+        .rposition(|seat| seat.is_spare || !seat.is_wanted && (is_member(seat) || is_held(seat)));
     let last = last.and_then(|last| u32::try_from(last + 1).ok());
     last.unwrap_or(formed.cluster.spec.replicas)
 }

@@ -17,6 +17,7 @@ pub(crate) mod catalog;
 mod claims;
 mod conditions;
 pub(crate) mod declared;
+mod deleted_claims;
 mod drain;
 pub(crate) mod expiry;
 mod findings;
@@ -35,6 +36,7 @@ mod notices;
 mod objects;
 mod problems;
 mod recovery;
+mod releases;
 mod removal;
 mod restarts;
 pub(crate) mod restore;
@@ -46,7 +48,10 @@ mod slaves;
 mod spread;
 mod step;
 pub(crate) mod surplus_queues;
+pub(crate) mod tenancy;
+pub(crate) mod tenants;
 mod terms;
+mod unapplied;
 pub(crate) mod user_keys;
 pub(crate) mod users;
 mod volumes;
@@ -86,8 +91,8 @@ const UNSETTLED_REQUEUE: Duration = Duration::from_secs(10);
 /// The same when only leaders are left to be balanced, once they have been stable for long enough.
 const UNBALANCED_REQUEUE: Duration = Duration::from_mins(1);
 
-/// The same for a cluster with Secrets for its archive, which are not watched.
-const ARCHIVED_REQUEUE: Duration = Duration::from_secs(30);
+/// The same for a cluster with Secrets for its archive or with tenants, whose changes no watch reports.
+const POLLED_REQUEUE: Duration = Duration::from_secs(30);
 
 /// The input of a pass.
 #[derive(Debug, Clone, Copy)]
@@ -149,36 +154,63 @@ pub(crate) struct Plan {
 /// # Errors
 /// Fails when a built object cannot be serialized to JSON, which does not happen.
 pub(crate) fn plan(input: Input<'_>) -> Result<Plan, serde_json::Error> {
-    let cluster = &ValidCluster {
-        security: input.status.security.clone(),
+    let Input { status, world, .. } = input;
+    let mut cluster = ValidCluster {
+        security: status.security.clone(),
         ..input.cluster.clone()
     };
-    let input = Input { cluster, ..input };
-    plan_with(input, security::look(input)?)
+    let spared = spare_data(&mut cluster, status, world);
+    let input = Input {
+        cluster: &cluster,
+        ..input
+    };
+    plan_with(input, &spared, security::look(input)?)
 }
 
-fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::Error> {
+/// What is not done as specified, because it would cost data or the way back.
+#[derive(Debug, Default)]
+struct Spared {
+    image: Option<Finding>,
+    hibernation: Option<String>,
+    feature_level_max: Option<u8>,
+}
+
+/// Changes a specification into the one that is carried out now.
+fn spare_data(cluster: &mut ValidCluster, status: &RaftClusterStatus, world: &World) -> Spared {
+    let stays_awake = cluster.spec.hibernate && deleted_claims::hold_hibernation(status, world);
+    cluster.spec.hibernate &= !stays_awake;
+    let waits = "the cluster hibernates once no broker runs on a deleted claim";
+    Spared {
+        image: releases::refuse_old_image(cluster, status, world),
+        hibernation: stays_awake.then(|| waits.to_owned()),
+        feature_level_max: releases::hold_level(cluster, status, world),
+    }
+}
+
+fn plan_with(
+    input: Input<'_>,
+    spared: &Spared,
+    security: Security,
+) -> Result<Plan, serde_json::Error> {
     let Input { cluster, world, .. } = input;
     let before = input.status;
     let diagnostics = &world.diagnostics;
     let mut groups = assess(input, diagnostics);
     let further = further(cluster, before, world, &mut groups);
-    let mut objects = objects::desired(input, &groups)?;
-    objects.extend_from_slice(&security.objects);
-    for object in &mut objects {
-        object.inherit(&cluster.spec.inherited_metadata)?;
-    }
-    objects
-        .retain(|one| security.allows_object(one, world) && diagnostics.knows(&one.resource.kind));
+    let objects = desired(input, &groups, &security)?;
     let mut behind = live::look(cluster, &objects, world);
     behind.pods.extend_from_slice(&security.behind);
     let is_built = objects::have_sets(cluster, &objects);
     let (apply, taken) = objects::due(cluster, objects, world);
     let remove = objects::unwanted_policies(cluster, world);
-    let mut status = without_conditions(input, &groups);
+    let mut status = without_conditions(input, &groups, spared);
     let (is_paused, shared) = (cluster.spec.paused, spread::look(world, &groups));
     let failures = open_failures(input, &groups, &further.steps);
     let overridden = catalog::overridden(cluster, diagnostics);
+    let changing = security.changing.iter().map(|one| one.message.clone());
+    let mut unapplied = further.unapplied;
+    unapplied.extend(changing.chain(spared.hibernation.clone()));
+    let is_idle = apply.is_empty() && remove.is_empty() && unapplied.is_empty();
     let found = conditions::Found {
         groups: &groups,
         added: &additions::look(before, world, &groups),
@@ -189,11 +221,13 @@ fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::E
         taken: &taken,
         refused: &refusals(input, &failures),
         security: &security,
-        pending: &pending_listeners(input, &groups),
+        pending: &pending(input, &groups),
         aside: &further.progress,
         behind: behind.finding.as_ref().or(overridden.as_ref()),
         // Pods cannot run with what has not been written yet.
-        is_held: is_paused && !(apply.is_empty() && remove.is_empty()),
+        is_held: is_paused && !is_idle && !further.steps.iter().any(Step::protects_data),
+        old_image: spared.image.as_ref(),
+        unapplied: &unapplied,
         is_due: !is_built || objects::is_set_due(&apply, world),
     };
     let mut verdicts = conditions::judge(cluster, &found);
@@ -203,7 +237,7 @@ fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::E
     let balance = balance::next(cluster, world, &groups).filter(|_| verdicts.is_ready());
     let is_settled = verdicts.is_ready() || groups.iter().all(Assessment::is_hibernated);
     let is_settled = is_settled && further.former.is_empty();
-    let again = again(world, is_settled, balance.is_some());
+    let again = again(input, is_settled, balance.is_some());
     status.security.clone_from(&security.status);
     let kept = conditions::still_judged(&before.conditions, cluster, &security);
     status.conditions = conditions::merge(&kept, verdicts, cluster.generation, input.now);
@@ -214,7 +248,7 @@ fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::E
     .filter(|step| security.allows_step(step) && archive::allows_step(step, world))
     .or_else(|| listeners::refresh(cluster, world, &apply, &behind.pods))
     .or_else(|| Some(balance.filter(|hand_over| hand_over.is_calm)?.step))
-    .filter(|step| !is_paused && is_allowed(input, step));
+    .filter(|step| is_allowed(input, step));
     restarts::record(step.as_ref(), &mut status, input.now);
     Ok(Plan {
         apply: if is_paused { Vec::new() } else { apply },
@@ -226,6 +260,24 @@ fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::E
         secrets: security.writes,
         status,
     })
+}
+
+/// Returns the desired objects, as far as they may be written now.
+fn desired(
+    input: Input<'_>,
+    groups: &[Assessment],
+    security: &Security,
+) -> Result<Vec<Desired>, serde_json::Error> {
+    let Input { cluster, world, .. } = input;
+    let mut objects = objects::desired(input, groups)?;
+    objects.extend_from_slice(&security.objects);
+    for object in &mut objects {
+        object.inherit(&cluster.spec.inherited_metadata)?;
+    }
+    objects.retain(|one| {
+        security.allows_object(one, world) && world.diagnostics.knows(&one.resource.kind)
+    });
+    Ok(objects)
 }
 
 fn missing(cluster: &ValidCluster, world: &World, diagnostics: &Diagnostics) -> Vec<Finding> {
@@ -244,20 +296,30 @@ fn open_failures(input: Input<'_>, groups: &[Assessment], further: &[Step]) -> V
 }
 
 /// Returns the time until the next pass.
-fn again(world: &World, is_settled: bool, is_unbalanced: bool) -> Duration {
+fn again(input: Input<'_>, is_settled: bool, is_unbalanced: bool) -> Duration {
+    let Input { cluster, world, .. } = input;
     match (is_settled, is_unbalanced) {
         (false, _) => UNSETTLED_REQUEUE,
-        _ if !world.secrets.of_archive.is_empty() => ARCHIVED_REQUEUE,
+        _ if !world.secrets.of_archive.is_empty() || !cluster.spec.tenants.is_empty() => {
+            POLLED_REQUEUE
+        }
         (true, true) => UNBALANCED_REQUEUE,
         (true, false) => SETTLED_REQUEUE,
     }
 }
 
-fn pending_listeners(input: Input<'_>, groups: &[Assessment]) -> Vec<Finding> {
+/// Returns what the cluster as a whole waits for before it is ready.
+fn pending(input: Input<'_>, groups: &[Assessment]) -> Vec<Finding> {
     let Input { cluster, world, .. } = input;
     let mut pending = listeners::pending(cluster, world, groups);
     pending.extend(grpc::pending(cluster, world));
     pending.extend(access::pending(input));
+    pending.extend(claims::look(cluster, world).map(|step| Finding {
+        reason: "UpdatingClaims",
+        message: unapplied::of_step(&step),
+    }));
+    pending
+        .extend(tenants::pending(cluster, input.status, world).filter(|_| !cluster.spec.hibernate));
     pending
 }
 
@@ -295,6 +357,8 @@ struct Further {
     progress: Vec<Finding>,
     /// Removed groups of which something is left.
     former: Vec<GroupStatus>,
+    /// What is left to do of the specification, besides objects and new pods.
+    unapplied: Vec<String>,
 }
 
 fn further(
@@ -304,18 +368,24 @@ fn further(
     groups: &mut [Assessment],
 ) -> Further {
     let (mut steps, mut progress) = drain::look(cluster, before, world, groups);
-    let mut former = Vec::new();
-    for removal in removal::look(cluster, before, world) {
-        steps.extend(removal.step);
-        progress.push(removal.progress);
-        former.push(removal.status);
-    }
     steps.extend(listeners::close(cluster, world));
     steps.extend(grpc::close(cluster, world));
     steps.extend(access::close(cluster, world));
     steps.extend(objects::unwanted_budget(cluster, world));
-    steps.extend(claims::label(cluster, world));
+    steps.extend(claims::retain(cluster, world));
     steps.extend(claims::look(cluster, world));
+    let mut unapplied = Vec::from_iter(steps.iter().map(unapplied::of_step));
+    unapplied.extend(groups.iter().flat_map(|group| group.unapplied.clone()));
+    unapplied.extend(tenants::pending(cluster, before, world).map(|one| one.message));
+    let mut former = Vec::new();
+    for removal in removal::look(cluster, before, world) {
+        steps.extend(removal.step);
+        unapplied.push(removal.progress.message.clone());
+        progress.push(removal.progress);
+        former.push(removal.status);
+    }
+    steps.extend(groups.iter().filter_map(|group| group.growth.clone()));
+    steps.extend(claims::label(cluster, world));
     steps.extend(terms::look(cluster, world, groups));
     steps.extend(lookups::label(cluster, world, groups));
     steps.extend(security::mark_claim(cluster, world));
@@ -323,11 +393,16 @@ fn further(
         steps,
         progress,
         former,
+        unapplied,
     }
 }
 
 /// Builds the new status without its conditions.
-fn without_conditions(input: Input<'_>, groups: &[Assessment]) -> RaftClusterStatus {
+fn without_conditions(
+    input: Input<'_>,
+    groups: &[Assessment],
+    spared: &Spared,
+) -> RaftClusterStatus {
     let (cluster, before, world) = (input.cluster, input.status, input.world);
     let members: Vec<GroupStatus> = groups.iter().map(|group| group.status.clone()).collect();
     RaftClusterStatus {
@@ -347,6 +422,9 @@ fn without_conditions(input: Input<'_>, groups: &[Assessment]) -> RaftClusterSta
         volume_size: volume_size(world).or_else(|| before.volume_size.clone()),
         summary: Some(summarize(groups)),
         groups: members,
+        images: releases::known_images(cluster, before, world),
+        feature_level_max: spared.feature_level_max,
+        tenants: tenants::statuses(cluster, before, world),
         security: None,
         conditions: Vec::new(),
     }
@@ -379,7 +457,7 @@ pub(crate) fn plan_invalid(
 /// Returns the first step of any group, preferring steps that have not failed lately. Pods that may be running are
 /// replaced in one group at a time, and only while all other groups are whole, so that an image that does not run
 /// cannot stop a broker in each of them. Steps that cannot be undone wait for objects that the API server may still
-/// refuse. Steps in `further` wait for nothing.
+/// refuse. Steps in `further` wait for nothing, and those that save data or make room go first.
 fn next_step(
     input: Input<'_>,
     groups: Vec<Assessment>,
@@ -410,12 +488,20 @@ fn next_step(
         (!waits).then_some(step)
     });
     let steps = steps.chain(further).filter(|step| is_allowed(input, step));
-    steps.min_by_key(|step| failures.iter().position(|failure| failure.is_of(step)))
+    steps.min_by_key(|step| {
+        let is_urgent = step.protects_data() || matches!(step, Step::GrowClaim { .. });
+        (
+            failures.iter().position(|failure| failure.is_of(step)),
+            !is_urgent,
+        )
+    })
 }
 
-/// An invalid specification may be an attempt to stop what the last valid one has begun, so that has to wait.
+/// An invalid specification may be an attempt to stop what the last valid one has begun, so that has to wait. Neither
+/// that nor a pause holds back what only protects data.
 fn is_allowed(input: Input<'_>, step: &Step) -> bool {
-    input.invalid.is_none() || step.serves_clients()
+    let is_valid = input.invalid.is_none() || step.serves_clients();
+    step.protects_data() || is_valid && !input.cluster.spec.paused
 }
 
 /// Returns the largest size in any claim template.

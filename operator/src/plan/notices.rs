@@ -6,6 +6,7 @@ use crate::crd::{GroupStatus, RaftClusterStatus, RestorePhase};
 
 use super::catalog::OVERRIDDEN;
 use super::conditions::{ARCHIVING, INVALID, SECURITY_APPLIED};
+use super::deleted_claims::CLAIM_DELETED;
 use super::findings::NOT_READY;
 use super::hibernation::{HIBERNATED, HIBERNATING};
 use super::live::REFUSED;
@@ -17,7 +18,7 @@ use super::security::{CHANGING, OPEN, ROTATING};
 use super::slaves::{MASTER_DOWN, PROMOTING};
 use super::spread::SPREAD;
 use super::terms::LATER_LEADER_AWAY;
-use super::{archive, drain, restore};
+use super::{archive, drain, releases, restore};
 
 /// Reasons of condition Progressing that follow from a user's request.
 const LIFECYCLE: [&str; 12] = [
@@ -43,6 +44,9 @@ const OBSTACLES: [&str; 5] = [
     restore::REFUSED,
     restore::UNREACHABLE,
 ];
+
+/// The same for condition ConfigApplied.
+const UNAPPLIED: [&str; 4] = [STOPPED, REFUSED, OVERRIDDEN, releases::TOO_OLD];
 
 /// Reasons of condition Available that need a decision.
 const DECISIONS: [&str; 4] = [LATER_LEADER_AWAY, MASTER_DOWN, QUORUM_LOST, VOLUMES_COPIED];
@@ -104,7 +108,8 @@ pub(super) fn between(before: &RaftClusterStatus, after: &RaftClusterStatus) -> 
     // A follower that is catching up is part of every normal start, and so are brokers that wake from hibernation.
     let wakes = find(&before.conditions, "Degraded").is_some_and(|old| old.reason == HIBERNATED);
     let is_usual = |reason: &str| wakes || ["MemberBehind", NOT_READY].contains(&reason);
-    let degraded = became("Degraded", "True").filter(|condition| !is_usual(&condition.reason));
+    let degraded = became("Degraded", "True")
+        .filter(|condition| !is_usual(&condition.reason) && condition.reason != CLAIM_DELETED);
     if let Some(condition) = degraded {
         notices.push(warning(&condition.reason, condition.message.clone()));
     }
@@ -115,7 +120,7 @@ pub(super) fn between(before: &RaftClusterStatus, after: &RaftClusterStatus) -> 
         Some(condition) if condition.reason == ROLLING => {
             notices.push(normal(ROLLING, condition.message.clone()));
         }
-        Some(condition) if [STOPPED, REFUSED, OVERRIDDEN].contains(&condition.reason.as_str()) => {
+        Some(condition) if UNAPPLIED.contains(&condition.reason.as_str()) => {
             notices.push(warning(&condition.reason, condition.message.clone()));
         }
         _ => {}
@@ -150,6 +155,13 @@ fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
 
 fn of_group(before: &GroupStatus, after: &GroupStatus, notices: &mut Vec<Notice>) {
     let name = &after.name;
+    let deleted = after.deleted_claims.iter();
+    for claim in deleted.filter(|claim| !before.deleted_claims.contains(claim)) {
+        let note = format!(
+            "somebody has deleted {claim}, and its volume is lost when its pod ends; condition Degraded says how to save the data"
+        );
+        notices.push(warning(CLAIM_DELETED, note));
+    }
     let phase = |group: &GroupStatus| group.restore.as_ref().map(|restore| restore.phase);
     if (phase(before), phase(after)) == (Some(RestorePhase::Pending), Some(RestorePhase::Skipped)) {
         let note = format!("the archive has nothing of group {name}, which starts empty");

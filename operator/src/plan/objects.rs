@@ -141,6 +141,17 @@ fn set_of<'a>(world: &'a World, group: &GroupId) -> Option<&'a SetFacts> {
     world.groups.get(&group.group)?.set.as_ref()
 }
 
+/// Returns the StatefulSet of a group, unless it belongs to another owner.
+pub(super) fn own_set<'a>(
+    cluster: &ValidCluster,
+    group: &GroupId,
+    world: &'a World,
+) -> Option<&'a Value> {
+    let key = ("StatefulSet".to_owned(), group.base());
+    let set = world.children.get(&key);
+    set.filter(|set| other_owner(cluster, set).is_none())
+}
+
 /// Returns pods and node ids once all of them are recorded in the status. Ids are never used before that.
 fn recorded_members(
     group: &GroupId,

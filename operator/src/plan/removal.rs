@@ -13,7 +13,7 @@ use crate::validate::ValidCluster;
 
 use super::drain::Lead;
 use super::group::Finding;
-use super::objects::other_owner;
+use super::objects::{other_owner, own_set};
 use super::{Step, claims};
 
 /// Reason while something is left of a removed group.
@@ -86,11 +86,7 @@ pub(super) fn look(
 /// Returns what is being waited for and the next step; `None` if nothing is left.
 fn next(cluster: &ValidCluster, group: &GroupId, world: &World) -> Option<(String, Option<Step>)> {
     let left = world.former.get(&group.group)?;
-    let set = world
-        .children
-        .get(&("StatefulSet".to_owned(), group.base()))
-        .filter(|set| other_owner(cluster, set).is_none());
-    if let Some(set) = set {
+    if let Some(set) = own_set(cluster, group, world) {
         return Some(end(group, left, set));
     }
     if !left.pods.is_empty() {
@@ -116,7 +112,7 @@ fn next(cluster: &ValidCluster, group: &GroupId, world: &World) -> Option<(Strin
     if !deletes {
         // The claims must outlive the RaftCluster, whatever `storage.whenDeleted` says: the operator no longer manages
         // them.
-        let step = claims::own(cluster, group, left, |_, _| false)?;
+        let step = claims::own(cluster, group, left, false)?;
         return Some(("its volumes to be kept".to_owned(), Some(step)));
     }
     let mut claims = left.claims.iter();

@@ -91,7 +91,8 @@ pub(super) fn replace_stuck(formed: Formed<'_>) -> Option<Next> {
         let seat = formed.seats.iter().find(|seat| seat.pod == pod.name);
         let is_silent = seat.is_none_or(|seat| seat.view.is_none());
         let is_stuck = pod.never_ran || (pod.trouble.is_some() && !is_untried);
-        is_stuck && !pod.ready && is_silent && !pod.terminating && pod.is_owned
+        let may_end = !pod.terminating && pod.is_owned && !formed.loses_volume(&pod.name);
+        is_stuck && !pod.ready && is_silent && may_end
     })?;
     let message = format!("{} does not run and is created again", stuck.name);
     Some(Next::new(Some(formed.end(stuck)), ROLLING, message))
@@ -140,10 +141,7 @@ pub(super) fn next(formed: Formed<'_>, lead: &Lead<'_>) -> Option<Next> {
     };
     // W1: with one voter less, the others must still form a quorum of all voters. A group of one is exempt.
     let voters = voters(&lead.view.members);
-    let ended = match &step {
-        Step::Evict { pod, .. } | Step::DeletePod { pod, .. } => Some(pod.as_str()),
-        _ => None,
-    };
+    let ended = step.stopped_pod();
     if ended.is_some() && voters.len() > 1 && !formed.has_quorum_without(&voters, ended) {
         return wait_for("brokers that the group can do without now");
     }

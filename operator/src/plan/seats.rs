@@ -11,7 +11,7 @@ use crate::names::GroupId;
 use crate::observe::{GroupWorld, PodFacts};
 use crate::validate::ValidCluster;
 
-use super::moving;
+use super::{claims, moving};
 
 /// A member with its pod and the report of its broker.
 #[derive(Debug)]
@@ -226,7 +226,8 @@ fn seat_count(
             // The brokers do not run, and any pod with a volume may be a member when the group wakes.
             world.claims.contains_key(&pod)
         } else {
-            known.is_none() || is_made || world.pods.contains_key(&pod)
+            let is_left = claims::unwanted(cluster, world, &pod).is_some();
+            known.is_none() || is_made || is_left || world.pods.contains_key(&pod)
         };
         // A pod leaves only once the group has confirmed it. Before the group exists, any surplus pod can go.
         is_member(ordinal) || is_recorded && before.bootstrap.is_some() && is_there

@@ -63,8 +63,7 @@ fn ending_master(formed: Formed<'_>) -> Option<&PodFacts> {
     pods.find(|pod| pod.terminating && pod.is_owned && leads(pod))
 }
 
-/// M3: whether the StatefulSet has the pod of a seat and keeps it. Otherwise it might delete the volume of a new
-/// master.
+/// M3: whether the StatefulSet has the pod of a seat and keeps it. Otherwise it might stop a new master.
 fn is_kept(formed: Formed<'_>, seat: &Seat) -> bool {
     let has = formed.world.set.as_ref().map_or(0, |set| set.replicas);
     let pods = has.min(lifecycle::pods(formed));

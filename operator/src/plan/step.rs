@@ -55,7 +55,7 @@ pub(crate) enum Step {
         pod: String,
         uid: String,
     },
-    /// Delete the claim with the data of a removed member.
+    /// Delete the claim with the data of a former member.
     DeleteClaim {
         group: GroupId,
         /// The pod that the claim belongs to.
@@ -85,7 +85,11 @@ pub(crate) enum Step {
         pod: String,
         /// The version of the claim that was read, and the new list of owners as JSON.
         owners: (String, String),
+        /// Whether the RaftCluster is among them.
+        is_owned: bool,
     },
+    /// Keep a StatefulSet from deleting the claims of pods that are scaled in. May be repeated.
+    RetainClaims { group: GroupId },
     /// Delete the StatefulSet but not its pods, so that the next pass recreates it.
     RemakeSet {
         group: GroupId,
@@ -226,6 +230,7 @@ impl Step {
             | Self::GrowClaim { group, .. }
             | Self::LabelClaim { group, .. }
             | Self::OwnClaim { group, .. }
+            | Self::RetainClaims { group }
             | Self::RemakeSet { group, .. }
             | Self::ChangeClaimTemplate { group, .. }
             | Self::AnnotateClaim { group, .. }
@@ -257,6 +262,28 @@ impl Step {
                 | Self::Withdraw { .. }
                 | Self::ForgetTerm { .. }
         )
+    }
+
+    /// Whether the step does nothing but keep volumes from being deleted.
+    pub(super) fn protects_data(&self) -> bool {
+        matches!(
+            self,
+            Self::OwnClaim {
+                is_owned: false,
+                ..
+            } | Self::RetainClaims { .. }
+        )
+    }
+
+    /// Returns the pod that the step stops.
+    pub(crate) fn stopped_pod(&self) -> Option<&str> {
+        match self {
+            Self::Evict { pod, .. }
+            | Self::DeletePod { pod, .. }
+            | Self::Recover { pod, .. }
+            | Self::Restore { pod, .. } => Some(pod),
+            _ => None,
+        }
     }
 
     /// Returns the pod or the members that the step is about, for the log.
@@ -308,6 +335,7 @@ impl Step {
             Self::GrowClaim { .. } => "grow_claim",
             Self::LabelClaim { .. } => "label_claim",
             Self::OwnClaim { .. } => "own_claim",
+            Self::RetainClaims { .. } => "retain_claims",
             Self::RemakeSet { .. } => "remake_set",
             Self::ChangeClaimTemplate { .. } => "change_claim_template",
             Self::AnnotateClaim { .. } => "annotate_claim",

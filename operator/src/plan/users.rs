@@ -8,17 +8,33 @@ use kube::ResourceExt as _;
 
 use super::conditions::{merge, readiness};
 use super::declared::{self, AWAY, Found, Outcome, Problem, Standing};
+use super::tenancy::USER_OWNER;
 use super::user_keys::UserKeys;
 use crate::brokers::users::{PolicyEntry, User};
-use crate::crd::{Decision, Permission, RaftUser, RaftUserStatus};
+use crate::crd::{Decision, Permission, RaftUser, RaftUserStatus, Tenant};
 
 /// Longest pause after a problem. Shorter than for a topic, because a revocation may be waiting.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// Returns the owner that brokers record. It has neither uid nor namespace, so that it stays true when a cluster and
-/// its resources are restored from a backup.
+/// Returns the owner that brokers record. It has no uid, and a namespace only for a tenant, so that it stays true when a
+/// cluster and its resources are restored from a backup.
 pub(crate) fn owner(resource: &RaftUser) -> String {
-    format!("RaftUser/{}", resource.name_any())
+    let (own, home) = (
+        &resource.metadata.namespace,
+        &resource.spec.cluster_ref.namespace,
+    );
+    match own.as_ref().filter(|_| home.is_some() && home != own) {
+        Some(tenant) => format!("{USER_OWNER}{tenant}/{}", resource.name_any()),
+        None => format!("{USER_OWNER}{}", resource.name_any()),
+    }
+}
+
+/// Returns the rights that a tenant may not give its user.
+pub(crate) fn refusal(resource: &RaftUser, tenant: &Tenant) -> Option<Problem> {
+    tenant.refuse_rights(
+        resource.spec.is_super,
+        &policies(&resource.spec.permissions),
+    )
 }
 
 /// Returns the user as brokers should have it.
@@ -137,6 +153,8 @@ pub(crate) struct Progress {
     pub(crate) secret: Option<Result<(), Problem>>,
     /// Whether `keySecretName` has a key that the brokers have not been given yet.
     pub(crate) has_newer_key: bool,
+    /// The rights that it has not got, because its tenant may not grant them.
+    pub(crate) refusal: Option<Problem>,
 }
 
 impl Progress {
@@ -147,6 +165,7 @@ impl Progress {
             keyring: None,
             secret: None,
             has_newer_key: false,
+            refusal: None,
         }
     }
 
@@ -200,6 +219,7 @@ fn verdict(
 ) -> (bool, &'static str, String) {
     let mut problems = progress.brokers.problems();
     problems.extend(progress.secret.iter().filter_map(|one| one.as_ref().err()));
+    problems.extend(&progress.refusal);
     problems.dedup();
     if let Some(first) = problems.first() {
         return (false, first.reason, declared::joined(&problems));

@@ -23,6 +23,7 @@ fn progress(of_b: Result<(), Problem>, secret: Result<(), Problem>) -> Progress 
         keyring: Some(UserKeys::new(key(), "")),
         secret: Some(secret),
         has_newer_key: false,
+        refusal: None,
     }
 }
 

@@ -9,42 +9,48 @@ use crate::observe::ClaimFacts;
 use super::Step;
 use super::lifecycle::{Formed, Next};
 
-/// Returns the next claim that requests less than it should. All claims are checked, regardless of the template,
-/// because some may be older than it. When all volumes have grown, the StatefulSet follows. Kubernetes does not resize
-/// a claim without a volume.
+/// Returns the pods that stay, each with its claim unless that is being deleted.
+fn claims(formed: Formed<'_>) -> impl Iterator<Item = (&String, &ClaimFacts)> {
+    let seats = formed.seats.iter().filter(|seat| seat.is_wanted);
+    let claims = seats.filter_map(move |seat| formed.world.claims.get_key_value(&seat.pod));
+    claims.filter(|(_, claim)| !claim.terminating)
+}
+
+/// A claim may be larger than requested.
+fn is_small(formed: Formed<'_>, size: Option<&Quantity>) -> bool {
+    size.is_some_and(|size| is_smaller(size, &formed.cluster.spec.storage.size))
+}
+
+/// Returns the step for the next claim that requests less than it should. It waits for nothing, since a full disk may be
+/// why the group has no leader. All claims are checked, because some may be older than the template. Kubernetes does not
+/// resize a claim without a volume.
+pub(super) fn grow_claim(formed: Formed<'_>) -> Option<Step> {
+    let (pod, claim) = claims(formed)
+        .find(|(_, claim)| claim.capacity.is_some() && is_small(formed, claim.size.as_ref()))?;
+    Some(Step::GrowClaim {
+        group: formed.group.clone(),
+        pod: pod.clone(),
+        resource_version: claim.resource_version.clone(),
+        size: formed.cluster.spec.storage.size.0.clone(),
+    })
+}
+
+/// Returns the volume that is still too small. When all volumes have grown, the StatefulSet follows.
 pub(super) fn grow(formed: Formed<'_>) -> Option<Next> {
     let wanted = &formed.cluster.spec.storage.size;
     let set = formed.world.set.as_ref()?;
-    let seats = formed.seats.iter().filter(|seat| seat.is_wanted);
-    let claims = seats.filter_map(|seat| Some((seat, formed.world.claims.get(&seat.pod)?)));
-    let claims: Vec<_> = claims.filter(|(_, claim)| !claim.terminating).collect();
     let next = |step, message: String| Some(Next::new(step, "GrowingVolumes", message));
-    // A claim may be larger than requested.
-    let is_small =
-        |size: &Option<Quantity>| size.as_ref().is_some_and(|size| is_smaller(size, wanted));
-    let may_grow = |claim: &ClaimFacts| claim.capacity.is_some() && is_small(&claim.size);
-    let has_less = |claim: &ClaimFacts| is_small(&claim.size) || is_small(&claim.capacity);
+    let has_less = |claim: &ClaimFacts| {
+        is_small(formed, claim.size.as_ref()) || is_small(formed, claim.capacity.as_ref())
+    };
     let message = format!(
         "volumes of group {} grow to {}",
         formed.group.group, wanted.0
     );
-    if let Some((seat, claim)) = claims.iter().find(|(_, claim)| may_grow(claim)) {
-        let step = Step::GrowClaim {
-            group: formed.group.clone(),
-            pod: seat.pod.clone(),
-            resource_version: claim.resource_version.clone(),
-            size: wanted.0.clone(),
-        };
-        return next(Some(step), message);
-    }
-    if let Some((seat, _)) = claims.iter().find(|(_, claim)| has_less(claim)) {
-        let claim = formed.group.claim(&seat.pod);
-        let namespace = &formed.group.namespace;
+    if let Some((pod, _)) = claims(formed).find(|(_, claim)| has_less(claim)) {
+        let (claim, namespace) = (formed.group.claim(pod), &formed.group.namespace);
         let why = format!("`kubectl describe pvc {claim} -n {namespace}` shows its progress");
-        return next(
-            None,
-            format!("{message}; waiting for that of {}, {why}", seat.pod),
-        );
+        return next(None, format!("{message}; waiting for that of {pod}, {why}"));
     }
     let step = Step::RemakeSet {
         group: formed.group.clone(),

@@ -1,5 +1,6 @@
 //! Steps that change volume claims.
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
@@ -66,6 +67,16 @@ pub(super) async fn own(
     let owners: Value = serde_json::from_str(owners).unwrap_or_default();
     let change = json!({"metadata": {"resourceVersion": version, "ownerReferences": owners}});
     change_claim(client, group, &group.claim(pod), change).await
+}
+
+/// Makes the StatefulSet of a group keep all claims, and changes nothing else of it.
+pub(super) async fn retain(client: &Client, group: &GroupId) -> Result<(), ApplyError> {
+    let sets: Api<StatefulSet> = Api::namespaced(client.clone(), &group.namespace);
+    let policy = json!({"whenScaled": "Retain", "whenDeleted": "Retain"});
+    let change = Patch::Merge(json!({"spec": {"persistentVolumeClaimRetentionPolicy": policy}}));
+    let (name, parameters) = (group.base(), PatchParams::default());
+    let changed = sets.patch(&name, &parameters, &change);
+    too_late_is_done(answered("StatefulSet", &name, changed).await)
 }
 
 /// Changes a claim, provided that it still has the version that the change names, if any.

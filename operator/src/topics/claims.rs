@@ -10,6 +10,9 @@ use super::kinds::Reconciled;
 use crate::metrics::ClusterResource;
 use crate::plan::declared::Standing;
 
+/// Namespace and name of a resource.
+pub(super) type Key = (String, String);
+
 /// The subject of a declaration: a name in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Subject {
@@ -23,7 +26,7 @@ struct Subject {
 struct Claim {
     created: Option<Timestamp>,
     uid: String,
-    resource: String,
+    resource: Key,
 }
 
 /// A resource as last seen.
@@ -49,14 +52,17 @@ impl Seen {
         let metadata = resource.meta();
         Self {
             subject: Subject {
-                namespace: resource.namespace().unwrap_or_default(),
+                namespace: resource.home(),
                 cluster: resource.cluster().to_owned(),
                 name: resource.name_at_brokers(),
             },
             claim: Claim {
                 created: metadata.creation_timestamp.as_ref().map(|time| time.0),
                 uid: resource.uid().unwrap_or_default(),
-                resource: resource.name_any(),
+                resource: (
+                    resource.namespace().unwrap_or_default(),
+                    resource.name_any(),
+                ),
             },
             version: Version {
                 generation: metadata.generation,
@@ -73,23 +79,22 @@ impl Seen {
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     by_subject: BTreeMap<Subject, BTreeSet<Claim>>,
-    /// By namespace and name.
-    seen: HashMap<(String, String), Seen>,
+    seen: HashMap<Key, Seen>,
     ready: usize,
 }
 
 impl Claims {
-    /// Records the current state of a resource. Returns the names of the resources in its namespace that this affects;
+    /// Records the current state of a resource. Returns the resources that this affects;
     /// changes of the operator's own status affect none.
-    pub(super) fn note<K: Reconciled>(&mut self, resource: &K) -> Vec<String> {
+    pub(super) fn note<K: Reconciled>(&mut self, resource: &K) -> Vec<Key> {
         let now = Seen::of(resource);
-        let key = (now.subject.namespace.clone(), now.claim.resource.clone());
+        let key = now.claim.resource.clone();
         let Some(before) = self.seen.get(&key) else {
             return self.insert(key, now);
         };
         if before.subject != now.subject || before.claim != now.claim {
             // Another resource has taken the name of one whose deletion was not seen.
-            let mut concerned = self.forget(&key.0, &key.1);
+            let mut concerned = self.forget(&key);
             concerned.extend(self.insert(key, now));
             return concerned;
         }
@@ -101,10 +106,9 @@ impl Claims {
         concerned.into_iter().collect()
     }
 
-    /// Removes a deleted resource. Returns the names of others with the same subject.
-    pub(super) fn forget(&mut self, namespace: &str, resource: &str) -> Vec<String> {
-        let key = (namespace.to_owned(), resource.to_owned());
-        let Some(seen) = self.seen.remove(&key) else {
+    /// Removes a deleted resource. Returns the others with the same subject.
+    pub(super) fn forget(&mut self, key: &Key) -> Vec<Key> {
+        let Some(seen) = self.seen.remove(key) else {
             return Vec::new();
         };
         self.ready -= usize::from(seen.is_ready);
@@ -119,7 +123,13 @@ impl Claims {
         names(claims)
     }
 
-    fn insert(&mut self, key: (String, String), seen: Seen) -> Vec<String> {
+    /// Removes the resources of the namespaces that `covers` selects. Returns the others with the same subjects.
+    pub(super) fn forget_all(&mut self, covers: impl Fn(&str) -> bool) -> Vec<Key> {
+        let keys = Vec::from_iter(self.seen.keys().filter(|key| covers(&key.0)).cloned());
+        keys.iter().flat_map(|key| self.forget(key)).collect()
+    }
+
+    fn insert(&mut self, key: Key, seen: Seen) -> Vec<Key> {
         self.ready += usize::from(seen.is_ready);
         let claims = self.by_subject.entry(seen.subject.clone()).or_default();
         claims.insert(seen.claim.clone());
@@ -130,29 +140,39 @@ impl Claims {
 
     /// Returns the rank of a resource among those with the same subject. A resource that is being deleted does not
     /// inherit the name: if both are deleted, the older one must not leave the name to the other.
-    pub(super) fn standing<K: Reconciled>(&self, resource: &K) -> Standing {
-        let subject = Seen::of(resource).subject;
-        let claims = self.by_subject.get(&subject);
-        let mut claims = claims.into_iter().flatten().map(|claim| &claim.resource);
+    /// Only the namespaces that `may_declare` the name count.
+    pub(super) fn standing<K: Reconciled>(
+        &self,
+        resource: &K,
+        may_declare: impl Fn(&str) -> bool,
+    ) -> Standing {
+        let Seen { subject, claim, .. } = Seen::of(resource);
+        let claims = self.by_subject.get(&subject).into_iter().flatten();
+        let mut claims = claims
+            .map(|claim| &claim.resource)
+            .filter(|key| may_declare(&key.0));
+        let shown = |(namespace, name): &Key| match *namespace == claim.resource.0 {
+            true => name.clone(),
+            false => format!("{namespace}/{name}"),
+        };
         if let Some(first) = claims.next()
-            && *first != resource.name_any()
+            && *first != claim.resource
         {
-            return Standing::Younger(first.clone());
+            return Standing::Younger(shown(first));
         }
-        let stays = |resource: &&String| {
-            let seen = self
-                .seen
-                .get(&(subject.namespace.clone(), (*resource).clone()));
-            seen.is_some_and(|seen| !seen.version.is_deleted)
+        let stays = |key: &&Key| {
+            self.seen
+                .get(key)
+                .is_some_and(|seen| !seen.version.is_deleted)
         };
         match claims.find(stays) {
-            Some(next) => Standing::Oldest(next.clone()),
+            Some(next) => Standing::Oldest(shown(next)),
             None => Standing::Only,
         }
     }
 
-    /// Returns the names of all resources that belong to a cluster.
-    pub(super) fn of_cluster(&self, namespace: &str, cluster: &str) -> Vec<String> {
+    /// Returns all resources that belong to a cluster.
+    pub(super) fn of_cluster(&self, namespace: &str, cluster: &str) -> Vec<Key> {
         let first = Subject {
             namespace: namespace.to_owned(),
             cluster: cluster.to_owned(),
@@ -171,7 +191,7 @@ impl Claims {
     ) -> impl Iterator<Item = ClusterResource<'a>> {
         self.seen.values().map(move |seen| ClusterResource {
             kind,
-            namespace: &seen.subject.namespace,
+            namespace: &seen.claim.resource.0,
             cluster: &seen.subject.cluster,
             is_ready: seen.is_ready,
             last_backup: seen.last_backup,
@@ -184,7 +204,7 @@ impl Claims {
     }
 }
 
-fn names(claims: &BTreeSet<Claim>) -> Vec<String> {
+fn names(claims: &BTreeSet<Claim>) -> Vec<Key> {
     claims.iter().map(|claim| claim.resource.clone()).collect()
 }
 
@@ -206,21 +226,60 @@ mod tests {
         topic
     }
 
+    fn named(keys: Vec<Key>) -> Vec<String> {
+        keys.into_iter().map(|(_, name)| name).collect()
+    }
+
+    #[test]
+    fn a_claim_counts_across_namespaces_if_its_namespace_may_make_it() {
+        let (mut claims, own, mut other) =
+            (Claims::default(), topic("t", "t", 1), topic("t", "t", 9));
+        other.metadata.namespace = Some("shop".to_owned());
+        other.spec.cluster_ref.namespace = Some("mq".to_owned());
+        claims.note(&own);
+        assert_eq!(claims.note(&other).len(), 2);
+        assert_eq!(
+            claims.standing(&other, |_| true),
+            Standing::Oldest("mq/t".to_owned())
+        );
+        assert_eq!(
+            claims.standing(&own, |_| true),
+            Standing::Younger("shop/t".to_owned())
+        );
+        assert_eq!(
+            claims.standing(&own, |namespace| namespace == "mq"),
+            Standing::Only
+        );
+        assert_eq!(
+            claims.forget_all(|namespace| namespace == "shop"),
+            [("mq".to_owned(), "t".to_owned())]
+        );
+    }
+
     #[test]
     fn the_oldest_speaks_for_a_name_until_it_is_gone() {
         let mut claims = Claims::default();
         let (old, young) = (topic("z", "t", 10), topic("a", "t", 1));
-        assert_eq!(claims.note(&old), ["z"]);
-        assert_eq!(claims.standing(&old), Standing::Only);
-        assert_eq!(claims.note(&young), ["z", "a"]);
-        assert_eq!(claims.standing(&old), Standing::Oldest("a".to_owned()));
-        assert_eq!(claims.standing(&young), Standing::Younger("z".to_owned()));
+        assert_eq!(named(claims.note(&old)), ["z"]);
+        assert_eq!(claims.standing(&old, |_| true), Standing::Only);
+        assert_eq!(named(claims.note(&young)), ["z", "a"]);
+        assert_eq!(
+            claims.standing(&old, |_| true),
+            Standing::Oldest("a".to_owned())
+        );
+        assert_eq!(
+            claims.standing(&young, |_| true),
+            Standing::Younger("z".to_owned())
+        );
         let mut going = young.clone();
         going.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
-        assert_eq!(claims.note(&going), ["a"]);
-        assert_eq!(claims.standing(&old), Standing::Only);
-        assert_eq!(claims.forget("mq", "z"), ["a"]);
-        assert_eq!(claims.standing(&young), Standing::Only);
+        assert_eq!(named(claims.note(&going)), ["a"]);
+        assert_eq!(claims.standing(&old, |_| true), Standing::Only);
+        assert_eq!(
+            named(claims.forget(&("mq".to_owned(), "z".to_owned()))),
+            ["a"]
+        );
+        assert_eq!(claims.standing(&young, |_| true), Standing::Only);
         assert_eq!(claims.counts(), (0, 1));
     }
 
@@ -232,9 +291,9 @@ mod tests {
         one.status = Some(crate::crd::DeclaredStatus::default());
         assert!(claims.note(&one).is_empty());
         one.metadata.generation = Some(2);
-        assert_eq!(claims.note(&one), ["one"]);
+        assert_eq!(named(claims.note(&one)), ["one"]);
         one.metadata.finalizers = Some(vec!["f".to_owned()]);
-        assert_eq!(claims.note(&one), ["one"]);
+        assert_eq!(named(claims.note(&one)), ["one"]);
     }
 
     #[test]
@@ -243,9 +302,12 @@ mod tests {
         claims.note(&topic("one", "t", 5));
         let mut again = topic("one", "u", 1);
         again.metadata.uid = Some("other".to_owned());
-        assert_eq!(claims.note(&again), ["one"]);
-        assert_eq!(claims.standing(&topic("two", "t", 0)), Standing::Only);
-        assert_eq!(claims.of_cluster("mq", "orders"), ["one"]);
+        assert_eq!(named(claims.note(&again)), ["one"]);
+        assert_eq!(
+            claims.standing(&topic("two", "t", 0), |_| true),
+            Standing::Only
+        );
+        assert_eq!(named(claims.of_cluster("mq", "orders")), ["one"]);
         assert!(claims.of_cluster("mq", "order").is_empty());
     }
 }

@@ -15,7 +15,7 @@ use crate::brokers::lanes::LaneDefinition;
 use crate::brokers::topics::{
     ExponentialRetryPolicy, GroupRetryPolicy, Leader, SubscriptionGroupConfig, TopicConfig,
 };
-use crate::crd::{self, DeclaredStatus, DeletionPolicy, RaftGroup, RaftTopic};
+use crate::crd::{self, DeclaredStatus, DeletionPolicy, RaftGroup, RaftTopic, Tenant};
 use crate::plan::declared::Problem;
 use crate::plan::expiry::to_exempt;
 use crate::plan::lanes::{is_lane, without_lanes, without_resuming};
@@ -26,6 +26,20 @@ use crate::plan::writes::{Divisible, Seen, Survey};
 pub(crate) trait Reconciled: Custom + Send + Sync + 'static {
     /// Returns the name of its RaftCluster.
     fn cluster(&self) -> &str;
+
+    /// Returns the namespace of its RaftCluster, if it names one.
+    fn named_namespace(&self) -> Option<&str>;
+
+    /// Returns the namespace of its RaftCluster.
+    fn home(&self) -> String {
+        let own = || self.namespace().unwrap_or_default();
+        self.named_namespace().map_or_else(own, str::to_owned)
+    }
+
+    /// Whether a tenant may declare this name.
+    fn is_name_of(tenant: &Tenant, name: &str) -> bool {
+        tenant.owns(name)
+    }
 
     /// Returns its name at the brokers.
     fn name_at_brokers(&self) -> String;
@@ -56,6 +70,11 @@ pub(super) trait Declared: Reconciled {
 
     /// Returns the lane that the specification declares.
     fn lane(&self) -> Option<LaneDefinition>;
+
+    /// Refuses the other names in the specification that are not a tenant's own.
+    fn foreign_reference(&self, _tenant: &Tenant) -> Option<Problem> {
+        None
+    }
 
     /// Returns the broker names that must be told not to let it expire, given the `members` of the catalog.
     fn to_exempt(survey: &Survey<Self::Config>, members: &BTreeSet<String>) -> Vec<String>;
@@ -108,6 +127,14 @@ pub(super) trait Declared: Reconciled {
 impl Reconciled for RaftTopic {
     fn cluster(&self) -> &str {
         &self.spec.cluster_ref.name
+    }
+
+    fn named_namespace(&self) -> Option<&str> {
+        self.spec.cluster_ref.namespace.as_deref()
+    }
+
+    fn is_name_of(tenant: &Tenant, name: &str) -> bool {
+        tenant.owns_topic(name)
     }
 
     fn name_at_brokers(&self) -> String {
@@ -171,7 +198,7 @@ impl Declared for RaftTopic {
     }
 
     async fn get(leader: &Leader, name: &str) -> Result<Seen<TopicConfig>, BrokerError> {
-        let answer = leader.topic(name).await?;
+        let answer = leader.topic(name, false).await?;
         Ok(Seen {
             present: answer.config,
             wanted: answer.wanted,
@@ -209,6 +236,10 @@ impl Reconciled for RaftGroup {
         &self.spec.cluster_ref.name
     }
 
+    fn named_namespace(&self) -> Option<&str> {
+        self.spec.cluster_ref.namespace.as_deref()
+    }
+
     fn name_at_brokers(&self) -> String {
         let name = self.spec.group_name.clone();
         name.unwrap_or_else(|| self.name_any())
@@ -241,6 +272,23 @@ impl Declared for RaftGroup {
             property: lane.mark.property,
             value: lane.mark.value,
         })
+    }
+
+    fn foreign_reference(&self, tenant: &Tenant) -> Option<Problem> {
+        let base = self
+            .spec
+            .lane
+            .as_ref()
+            .map(|lane| ("lane.base", &lane.base));
+        let parent = self.spec.attributes.get_key_value("lite.bind.topic");
+        let mut names = base
+            .into_iter()
+            .chain(parent.map(|(key, name)| (key.as_str(), name)));
+        let is_shared = |name: &str| tenant.shares.iter().any(|share| share.topic == name);
+        let (what, name) = names.find(|(what, name)| {
+            !tenant.owns(name) && (*what == "lane.base" || !is_shared(name))
+        })?;
+        Some(tenant.foreign(what, name))
     }
 
     fn to_exempt(survey: &Survey<Self::Config>, members: &BTreeSet<String>) -> Vec<String> {

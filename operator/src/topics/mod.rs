@@ -27,7 +27,7 @@ use kube::{
     },
 };
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use self::{
     claims::Claims,
@@ -44,12 +44,12 @@ use crate::{
         BrokerError,
         topics::{Leader, Leaders},
     },
-    cache::{Gap, Part},
+    cache::{Cache, Gap},
     crd::{RaftGroup, RaftTopic},
     endpoints::awaits_first_reports,
     metrics::{ClusterResource, ResourceSource},
     names::{self, GroupId},
-    plan::declared::{ClusterFacts, Outcome, Standing},
+    plan::declared::{Access, ClusterFacts, Outcome, Standing},
     reconcile::{Context, wait_after},
     streams::{Scope, Signals, declared, follow},
 };
@@ -85,7 +85,7 @@ impl std::fmt::Debug for Topics {
     }
 }
 
-/// State shared by all passes over one kind in one watch. Its locks are held briefly, and never together.
+/// State shared by all passes over one kind. Its locks are held briefly, and never together.
 pub(crate) struct Shared {
     pub(crate) context: Arc<Context>,
     leaders: Arc<Leaders>,
@@ -128,41 +128,63 @@ impl Shared {
         clusters.collect()
     }
 
-    /// Returns what a pass over a resource of this watch needs and does not know. Without its cluster, for example, it
-    /// would let go of a resource that is being deleted.
-    fn gap<K: Reconciled>(&self, resource: &K, own: &Part<DeserializeGuard<K>>) -> Option<Gap> {
-        let (namespace, cluster) = (resource.namespace().unwrap_or_default(), resource.cluster());
+    /// Returns the cluster of a resource, as far as its namespace may use it.
+    pub(crate) fn access(&self, resource: &impl Reconciled) -> Access {
+        let (home, name) = (resource.home(), resource.cluster());
+        let namespace = resource.namespace().unwrap_or_default();
+        Access::of(&namespace, (&home, name), self.cluster(&home, name))
+    }
+
+    /// Returns what a pass over a resource needs and does not know. Without its cluster, for example, it would let go of a
+    /// resource that is being deleted.
+    fn gap<K: Reconciled>(&self, resource: &K, own: &Cache<DeserializeGuard<K>>) -> Option<Gap> {
+        let (namespace, cluster) = (resource.home(), resource.cluster());
+        if !self.context.topics.scope.covers(&namespace) {
+            return Some(Gap {
+                kind: "RaftCluster".to_owned(),
+                message: format!(
+                    "the operator does not watch namespace {namespace}: add it to watchNamespaces of the operator's chart"
+                ),
+                is_lasting: true,
+            });
+        }
         let caches = &self.context.caches;
         let reachable_for = caches.clusters.current_for(&namespace).unwrap_or_default();
         let pods = caches.pods.gap(&namespace, cluster, reachable_for);
         let maps = caches.config_maps.gap(&namespace, cluster, reachable_for);
-        own.gap(&namespace, cluster, reachable_for)
-            .or_else(|| caches.clusters.gap(&namespace, cluster, reachable_for))
-            // Brokers are reached at the last known addresses, and users keep the CA that they have.
-            .or(pods.filter(|_| !caches.pods.is_listed(&namespace)))
-            .or(maps.filter(|gap| !gap.is_lasting))
+        own.gap(
+            &resource.namespace().unwrap_or_default(),
+            cluster,
+            reachable_for,
+        )
+        // The owner of the cluster may declare the same name.
+        .or_else(|| own.gap(&namespace, cluster, reachable_for))
+        .or_else(|| caches.clusters.gap(&namespace, cluster, reachable_for))
+        // Brokers are reached at the last known addresses, and users keep the CA that they have.
+        .or(pods.filter(|_| !caches.pods.is_listed(&namespace)))
+        .or(maps.filter(|gap| !gap.is_lasting))
     }
 
     /// Whether the leaders of the cluster of a resource are about to be known.
     fn is_early(&self, resource: &impl Reconciled) -> bool {
         let Context { caches, views, .. } = &*self.context;
-        let namespace = resource.namespace().unwrap_or_default();
-        awaits_first_reports(caches, views, &namespace, resource.cluster())
+        awaits_first_reports(caches, views, &resource.home(), resource.cluster())
     }
 
     /// Whether this installation is in charge of a resource, which is so if it is in charge of its cluster.
     async fn may_manage(&self, resource: &impl Reconciled) -> bool {
-        let cluster = self.cluster(
-            &resource.namespace().unwrap_or_default(),
-            resource.cluster(),
-        );
+        let cluster = self.cluster(&resource.home(), resource.cluster());
         let operator = cluster.and_then(|cluster| cluster.operator);
         self.context.owner.may_manage(operator.as_deref()).await
     }
 
     /// Returns the rank of a resource among those that declare the same name.
-    pub(crate) fn standing(&self, resource: &impl Reconciled) -> Standing {
-        self.claims().standing(resource)
+    pub(crate) fn standing<K: Reconciled>(&self, resource: &K, cluster: &ClusterFacts) -> Standing {
+        let (home, name) = (resource.home(), resource.name_at_brokers());
+        self.claims().standing(resource, |namespace| {
+            let tenant = cluster.tenant(namespace);
+            namespace == home || tenant.is_some_and(|tenant| K::is_name_of(tenant, &name))
+        })
     }
 
     /// Returns the time until a resource that is as specified is compared again.
@@ -227,7 +249,7 @@ impl Shared {
         Ok(true)
     }
 
-    /// Updates the metrics with the number of ready resources. Each watch contributes its own part.
+    /// Updates the metrics with the number of ready resources.
     fn count(&self) {
         let now = self.claims().counts();
         let mut counted = self.counted.lock();
@@ -241,7 +263,7 @@ impl Shared {
 
 fn group_of(resource: &impl Reconciled, broker_name: &str) -> GroupId {
     GroupId {
-        namespace: resource.namespace().unwrap_or_default(),
+        namespace: resource.home(),
         cluster: resource.cluster().to_owned(),
         group: broker_name.to_owned(),
     }
@@ -288,46 +310,58 @@ async fn attend<K: Reconciled>(
     let config = controller::Config::default()
         .concurrency(CONCURRENCY)
         .debounce(DEBOUNCE);
-    let runs = scope.parts().into_iter().map(|namespace| {
-        let metrics = Arc::clone(&context.metrics);
-        let (part, events) = follow(client.clone(), namespace, declared::<K>(), metrics);
-        let store = part.store.clone();
-        let shared = Arc::new(Shared {
-            context: Arc::clone(context),
-            leaders: Arc::clone(leaders),
-            kind: K::kind(&()).into_owned(),
-            resync: *resync,
-            claims: Mutex::default(),
-            failures: Mutex::default(),
-            counted: Mutex::default(),
-        });
-        context.metrics.show_resources(Arc::downgrade(&shared));
-        let queue = Queue {
-            shared: Arc::clone(&shared),
-            store: store.clone(),
-            events: events.boxed(),
-            signals: signals.listen(),
-            clusters: HashMap::new(),
-        };
-        let stopped = stopped(stop.clone()).boxed();
-        let passes = controller::applier(
-            move |resource, shared| pass(resource, part.clone(), shared).boxed(),
-            after_error,
-            Arc::clone(&shared),
-            store.clone(),
-            queue.into_stream().take_until(stopped),
-            config.clone(),
-        );
-        let passes = passes.for_each(move |result| {
-            // Failures are logged where they are retried.
-            if let Err(ControllerError::ObjectNotFound(gone)) = result {
-                let key = (gone.namespace.unwrap_or_default(), gone.name);
-                shared.failures().remove(&key);
-            }
-            future::ready(())
-        });
-        future::select(passes.boxed(), unheard(stop.clone(), store).boxed())
+    let shared = Arc::new(Shared {
+        context: Arc::clone(context),
+        leaders: Arc::clone(leaders),
+        kind: K::kind(&()).into_owned(),
+        resync: *resync,
+        claims: Mutex::default(),
+        failures: Mutex::default(),
+        counted: Mutex::default(),
     });
+    context.metrics.show_resources(Arc::downgrade(&shared));
+    let (mut parts, mut watches, mut senders) = (Vec::new(), Vec::new(), HashMap::new());
+    for namespace in scope.parts() {
+        let (metrics, (sender, woken)) = (Arc::clone(&context.metrics), mpsc::unbounded_channel());
+        let (part, events) = follow(client.clone(), namespace.clone(), declared::<K>(), metrics);
+        senders.insert(namespace.clone(), sender);
+        watches.push((namespace, part.store.clone(), events, woken));
+        parts.push(part);
+    }
+    let (cache, senders) = (Arc::new(Cache::new(parts)), Arc::new(senders));
+    let runs = watches
+        .into_iter()
+        .map(|(namespace, store, events, woken)| {
+            let (shared, cache) = (Arc::clone(&shared), Arc::clone(&cache));
+            let queue = Queue {
+                namespace,
+                woken,
+                others: Arc::clone(&senders),
+                shared: Arc::clone(&shared),
+                store: store.clone(),
+                events: events.boxed(),
+                signals: signals.listen(),
+                clusters: HashMap::new(),
+            };
+            let stopped = stopped(stop.clone()).boxed();
+            let passes = controller::applier(
+                move |resource, shared| pass(resource, Arc::clone(&cache), shared).boxed(),
+                after_error,
+                Arc::clone(&shared),
+                store.clone(),
+                queue.into_stream().take_until(stopped),
+                config.clone(),
+            );
+            let passes = passes.for_each(move |result| {
+                // Failures are logged where they are retried.
+                if let Err(ControllerError::ObjectNotFound(gone)) = result {
+                    let key = (gone.namespace.unwrap_or_default(), gone.name);
+                    shared.failures().remove(&key);
+                }
+                future::ready(())
+            });
+            future::select(passes.boxed(), unheard(stop.clone(), store).boxed())
+        });
     future::join_all(runs).await;
 }
 

@@ -19,12 +19,12 @@ use super::kinds::{Declared, Reconciled};
 use crate::apply::{ApplyError, answered};
 use crate::brokers::BrokerError;
 use crate::brokers::topics::Leader;
-use crate::cache::Part;
+use crate::cache::Cache;
 use crate::crd::{DeletionPolicy, RaftUser};
 use crate::names::FINALIZER;
 use crate::plan::declared::{
-    Deletion, Outcome, Problem, Standing, Why, after_failure, again, blocker, deletion, notice,
-    puts, status, without_guesses,
+    Access, DELETION_PATIENCE, Deletion, Outcome, Problem, Standing, Why, after_failure, again,
+    deletion, elapsed, notice, puts, status, without_guesses,
 };
 use crate::plan::lanes::{self, LanePlan, Record};
 use crate::plan::users::is_expected_at;
@@ -72,7 +72,7 @@ impl PassError {
 /// Runs one pass over a resource.
 pub(super) async fn pass<K: Reconciled>(
     guarded: Arc<DeserializeGuard<K>>,
-    own: Part<DeserializeGuard<K>>,
+    own: Arc<Cache<DeserializeGuard<K>>>,
     shared: Arc<Shared>,
 ) -> Result<Action, PassError> {
     if let Ok(resource) = &guarded.0 {
@@ -129,20 +129,17 @@ pub(super) async fn reconcile<K: Declared>(
     resource: &K,
     shared: &Shared,
 ) -> Result<Action, PassError> {
-    let namespace = resource.namespace().unwrap_or_default();
-    let cluster = shared.cluster(&namespace, resource.cluster());
+    let (access, name) = (shared.access(resource), resource.name_at_brokers());
+    let tenant = access.tenant.as_ref();
+    let foreign = tenant.filter(|tenant| !K::is_name_of(tenant, &name));
     let pass = Pass {
-        name: resource.name_at_brokers(),
-        standing: shared.standing(resource),
-        blocker: blocker(resource.cluster(), cluster.as_ref()),
-        enforces_auth: cluster
-            .as_ref()
-            .is_some_and(|cluster| cluster.enforces_auth),
-        aliases: cluster
-            .as_ref()
-            .map_or_else(BTreeMap::new, |cluster| cluster.aliases.clone()),
-        broker_names: cluster.map_or_else(Vec::new, |cluster| cluster.broker_names),
-        namespace,
+        standing: shared.standing(resource, &access.cluster),
+        is_foreign: foreign.is_some(),
+        refusal: (access.refusal.clone())
+            .or_else(|| foreign.map(|tenant| tenant.foreign(K::NOUN, &name)))
+            .or_else(|| resource.foreign_reference(tenant?)),
+        access,
+        name,
         resource,
         shared,
     };
@@ -156,23 +153,21 @@ pub(super) async fn reconcile<K: Declared>(
 struct Pass<'a, K> {
     resource: &'a K,
     shared: &'a Shared,
-    namespace: String,
+    access: Access,
     /// Its name at the brokers.
     name: String,
     standing: Standing,
-    blocker: Option<Problem>,
-    enforces_auth: bool,
-    broker_names: Vec<String>,
-    aliases: BTreeMap<String, String>,
+    /// Why its tenant may not declare it, and whether that is so because of its name.
+    refusal: Option<Problem>,
+    is_foreign: bool,
 }
 
 impl<K: Declared> Pass<'_, K> {
     /// Brings the brokers in line with the resource.
     async fn keep(&self) -> Result<Action, PassError> {
-        let is_gone = self.blocker.as_ref().is_some_and(Problem::has_no_cluster);
+        let is_gone = self.access.has_no_cluster();
         let is_younger = matches!(self.standing, Standing::Younger(_));
-        let deletes = self.resource.deletion_policy() == DeletionPolicy::Delete;
-        let has_duties = deletes || self.has_lane();
+        let has_duties = self.deletion_policy() == DeletionPolicy::Delete || self.has_lane();
         // The finalizer must be set before anything is created that it protects.
         if self
             .shared
@@ -182,8 +177,11 @@ impl<K: Declared> Pass<'_, K> {
             return Ok(Action::await_change());
         }
         let (mut record, mut is_exempt) = (self.lane_record(), true);
-        let outcome = match (&self.standing, &self.blocker) {
-            (Standing::Younger(other), _) => {
+        let outcome = match (
+            &self.standing,
+            self.refusal.as_ref().or(self.access.blocker.as_ref()),
+        ) {
+            (Standing::Younger(other), _) if self.refusal.is_none() && !is_gone => {
                 Outcome::Blocked(Problem::conflict(&self.shared.kind, other, &self.name))
             }
             (_, Some(problem)) => Outcome::Blocked(problem.clone()),
@@ -272,7 +270,7 @@ impl<K: Declared> Pass<'_, K> {
     }
 
     async fn survey(&self) -> Survey<K::Config> {
-        let asked = self.broker_names.iter().map(|broker_name| async move {
+        let asked = self.broker_names().iter().map(|broker_name| async move {
             let seen = async { K::get(&self.leader(broker_name)?, &self.name).await };
             let seen = seen.await.map_err(|error| problem(broker_name, error));
             (broker_name.clone(), seen)
@@ -283,7 +281,7 @@ impl<K: Declared> Pass<'_, K> {
     /// Returns the broker names that take a change together, through their catalog.
     fn members(&self) -> BTreeSet<String> {
         match K::is_shared(&self.name) {
-            true => self.shared.in_catalog(self.resource, &self.broker_names),
+            true => self.shared.in_catalog(self.resource, self.broker_names()),
             false => BTreeSet::new(),
         }
     }
@@ -324,11 +322,14 @@ impl<K: Declared> Pass<'_, K> {
     /// Fails while a new broker name lacks users. Clients go there as soon as it has their topic, and would be refused.
     async fn check_users(&self, broker_name: &str) -> Result<(), Problem> {
         let status = self.resource.status();
-        if !self.enforces_auth || status.is_none_or(|status| status.brokers.is_empty()) {
+        if !self.access.cluster.enforces_auth
+            || status.is_none_or(|status| status.brokers.is_empty())
+        {
             return Ok(());
         }
         let client = self.shared.context.topics.client.clone();
-        let api: Api<RaftUser> = Api::namespaced(client, &self.namespace);
+        let api: Api<RaftUser> =
+            Api::namespaced(client, &self.resource.namespace().unwrap_or_default());
         let users = match answered("RaftUser", "", api.list(&ListParams::default())).await {
             Ok(users) => users,
             // An installation without the definition has no users to wait for.
@@ -343,7 +344,8 @@ impl<K: Declared> Pass<'_, K> {
             }
         };
         let late = users.iter().find(|user| {
-            user.cluster() == self.resource.cluster() && is_expected_at(user, broker_name)
+            (user.home(), user.cluster()) == (self.resource.home(), self.resource.cluster())
+                && is_expected_at(user, broker_name)
         });
         match late.map(|user| user.name_any()) {
             Some(user) => Err(Problem::away(format!(
@@ -372,6 +374,10 @@ impl<K: Declared> Pass<'_, K> {
         let now = Timestamp::now();
         let mut after = status(&self.name, self.generation(), &before, outcome, now);
         lanes::store(&mut after, record, now);
+        let has_seen_all =
+            matches!(outcome, Outcome::Asked(_)) && !problems.iter().any(|one| one.is_away());
+        let data_id = self.access.cluster.data_id.clone().filter(|_| has_seen_all);
+        after.data_id = data_id.or(after.data_id).filter(|_| record.is_some());
         if after != before {
             let context = &self.shared.context;
             let applier = &context.applier;
@@ -395,18 +401,14 @@ impl<K: Declared> Pass<'_, K> {
         if finalizers_with(self.resource.finalizers(), false).is_none() {
             return Ok(Action::await_change());
         }
-        let policy = self.resource.deletion_policy();
-        let blocker = self.blocker.as_ref();
-        let has_waited = policy == DeletionPolicy::Delete
-            && self.resource.status().is_some_and(lanes::has_held_deletion);
-        let since = if has_waited {
-            Timestamp::now()
-        } else {
-            deleted_at
-        };
-        let mut next = match self.close_lane(since).await {
+        let (policy, blocker) = (self.deletion_policy(), self.access.blocker.as_ref());
+        let is_patient = self.access.tenant.is_some()
+            || elapsed(deleted_at, Timestamp::now()) < DELETION_PATIENCE;
+        // The end of a lane may have taken days, so the deletion must not give up at the first election.
+        let has_waited = self.resource.status().is_some_and(lanes::has_held_deletion);
+        let mut next = match self.close_lane().await {
             Some(next) => next,
-            None => deletion(policy, &self.standing, blocker, since, Timestamp::now()),
+            None => deletion(policy, &self.standing, blocker, is_patient || has_waited),
         };
         if next == Deletion::AtBrokers {
             if let Some(problem) = self.lane_in_the_way().await {
@@ -415,13 +417,28 @@ impl<K: Declared> Pass<'_, K> {
             }
             let problems = self.delete().await;
             let problems: Vec<&Problem> = problems.iter().collect();
+            let is_away = problems.iter().any(|problem| problem.is_away());
+            // A refusal may last for ever, as that of a lane whose canary has come back.
+            let is_patient = is_away && (is_patient || has_waited)
+                || elapsed(deleted_at, Timestamp::now()) < DELETION_PATIENCE;
             next = match problems.is_empty() {
                 true => Deletion::Release(None),
-                false => after_failure(&problems, since, Timestamp::now()),
+                false => after_failure(&problems, is_patient),
             };
         }
-        let Deletion::Release(why) = next else {
-            return Ok(Action::requeue(DELETION_AGAIN));
+        let why = match next {
+            Deletion::Release(why) => why,
+            Deletion::AtBrokers => return Ok(Action::requeue(DELETION_AGAIN)),
+            Deletion::Retry(why) => {
+                let reason = if has_waited {
+                    lanes::NOT_ENDED
+                } else {
+                    "DeletionWaits"
+                };
+                let outcome = Outcome::Blocked(Problem::new(reason, why));
+                self.report(&outcome, self.lane_record(), true).await?;
+                return Ok(Action::requeue(DELETION_AGAIN));
+            }
         };
         if let Some(why) = why {
             let what = self.what();
@@ -439,15 +456,15 @@ impl<K: Declared> Pass<'_, K> {
     }
 
     /// Closes the lane of a resource that is being deleted. Returns what to do if it may still be open.
-    async fn close_lane(&self, since: Timestamp) -> Option<Deletion> {
+    async fn close_lane(&self) -> Option<Deletion> {
         if !self.has_lane() || matches!(self.standing, Standing::Younger(_)) {
             return None;
         }
-        let problems: Vec<Problem> = match &self.blocker {
+        let problems: Vec<Problem> = match &self.access.blocker {
             Some(problem) => vec![problem.clone()],
             None => self.withdraw_lane().await.problems.into_values().collect(),
         };
-        lanes::after_closing(&problems, since, Timestamp::now())
+        lanes::after_closing(&problems)
     }
 
     /// Deletes it in the catalog, which also reaches the names that are down or were removed, and then whatever that leaves
@@ -463,8 +480,14 @@ impl<K: Declared> Pass<'_, K> {
             }
         }
         let mut problems = Vec::new();
-        for broker_name in &self.broker_names {
-            let is_reached = reached.contains(self.aliases.get(broker_name).unwrap_or(broker_name));
+        for broker_name in self.broker_names() {
+            let is_reached = reached.contains(
+                self.access
+                    .cluster
+                    .aliases
+                    .get(broker_name)
+                    .unwrap_or(broker_name),
+            );
             let own_part = K::OWN_PART.filter(|_| is_reached);
             let deleted = async { K::delete(&self.leader(broker_name)?, &self.name).await };
             if (own_part.is_some() || !is_reached)
@@ -484,6 +507,18 @@ impl<K: Declared> Pass<'_, K> {
 
     fn leader(&self, broker_name: &str) -> Result<Leader, BrokerError> {
         self.shared.leader(self.resource, broker_name)
+    }
+
+    fn broker_names(&self) -> &[String] {
+        &self.access.cluster.broker_names
+    }
+
+    /// A resource that is refused deletes nothing.
+    fn deletion_policy(&self) -> DeletionPolicy {
+        match self.refusal {
+            Some(_) => DeletionPolicy::Retain,
+            None => self.resource.deletion_policy(),
+        }
     }
 
     fn generation(&self) -> i64 {

@@ -6,13 +6,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, Stream, StreamExt as _};
-use kube::ResourceExt as _;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{ObjectRef, Store};
-use tokio::sync::broadcast;
+use kube::{Resource, ResourceExt as _};
+use tokio::sync::{broadcast, mpsc};
 
 use super::Shared;
-use super::claims::Claims;
+use super::claims::Key;
 use super::kinds::Reconciled;
 use crate::plan::declared::{ClusterFacts, wakes};
 use crate::streams::{Change, Signal, Source};
@@ -20,8 +20,13 @@ use crate::streams::{Change, Signal, Source};
 /// A resource that is due.
 pub(super) type Due<K> = Result<ObjectRef<DeserializeGuard<K>>, Infallible>;
 
-/// Collects the resources that are due. Owns the watch, and is the only writer of the claims.
+/// Collects the resources that are due. Owns one watch, and is the only writer of the claims of its namespaces.
 pub(super) struct Queue<K: Reconciled> {
+    /// The namespace of the watch; `None` for all.
+    pub(super) namespace: Option<String>,
+    /// Its resources that a change in another watch affects, and the way to those of the others.
+    pub(super) woken: mpsc::UnboundedReceiver<Key>,
+    pub(super) others: Arc<HashMap<Option<String>, mpsc::UnboundedSender<Key>>>,
     pub(super) shared: Arc<Shared>,
     pub(super) store: Store<DeserializeGuard<K>>,
     pub(super) events: BoxStream<'static, Change<DeserializeGuard<K>>>,
@@ -40,62 +45,62 @@ impl<K: Reconciled> Queue<K> {
         batches.flatten()
     }
 
+    fn covers(&self, namespace: &str) -> bool {
+        self.namespace.as_ref().is_none_or(|own| own == namespace)
+    }
+
     async fn next(&mut self) -> Option<Vec<ObjectRef<DeserializeGuard<K>>>> {
-        let (namespace, names) = tokio::select! {
+        let concerned = tokio::select! {
             biased;
             signal = self.signals.recv() => match signal {
                 // The ConfigMap with the CA is a child without a group.
                 Ok(Signal::One { source: Source::Cluster, namespace, cluster, .. }
                     | Signal::One { source: Source::Child, namespace, cluster, group: None }) => {
-                    let names = self.see_cluster(&namespace, &cluster);
-                    (namespace, names)
+                    // Every watch gets the signal.
+                    let mut concerned = self.see_cluster(&namespace, &cluster);
+                    concerned.retain(|(namespace, _)| self.covers(namespace));
+                    concerned
                 }
                 Ok(Signal::All(Source::Cluster | Source::Child)) | Err(broadcast::error::RecvError::Lagged(_)) => {
                     let before = std::mem::replace(&mut self.clusters, self.shared.clusters());
-                    return Some(if before == self.clusters { Vec::new() } else { self.all() });
+                    if before == self.clusters { Vec::new() } else { self.all() }
                 }
                 Ok(_) => return Some(Vec::new()),
                 Err(broadcast::error::RecvError::Closed) => return None,
             },
             event = self.events.next() => match event? {
-                Change::Applied(resource) => {
-                    (resource.namespace().unwrap_or_default(), self.see(&resource))
-                }
-                Change::Deleted(resource) => {
-                    let (namespace, name) =
-                        (resource.namespace().unwrap_or_default(), resource.name_any());
-                    let names = self.shared.claims().forget(&namespace, &name);
-                    (namespace, names)
-                }
-                Change::Listed => return Some(self.begin_anew()),
+                Change::Applied(resource) => self.see(&resource),
+                Change::Deleted(resource) => self.shared.claims().forget(&key(&resource)),
+                Change::Listed => self.begin_anew(),
                 // Passes that have found the cache stale are repeated by themselves.
                 Change::State => return Some(Vec::new()),
             },
+            woken = self.woken.recv() => vec![woken?],
         };
         self.shared.count();
-        let due = names.into_iter();
-        Some(
-            due.map(|name| ObjectRef::new(&name).within(&namespace))
-                .collect(),
-        )
+        let mut due = Vec::new();
+        for (namespace, name) in concerned {
+            if self.covers(&namespace) {
+                due.push(ObjectRef::new(&name).within(&namespace));
+            } else if let Some(other) = self.others.get(&Some(namespace.clone())) {
+                // An error means that the operator is stopping.
+                let _ = other.send((namespace, name));
+            }
+        }
+        Some(due)
     }
 
-    fn see(&self, resource: &DeserializeGuard<K>) -> Vec<String> {
+    fn see(&self, resource: &DeserializeGuard<K>) -> Vec<Key> {
         let mut claims = self.shared.claims();
         match &resource.0 {
             Ok(resource) => claims.note(resource),
             // What it declares is unknown now, which a pass reports.
-            Err(_) => {
-                let namespace = resource.namespace().unwrap_or_default();
-                let mut concerned = claims.forget(&namespace, &resource.name_any());
-                concerned.push(resource.name_any());
-                concerned
-            }
+            Err(_) => [claims.forget(&key(resource)), vec![key(resource)]].concat(),
         }
     }
 
     /// Returns the resources of a cluster if it has changed in a way that matters to them.
-    fn see_cluster(&mut self, namespace: &str, cluster: &str) -> Vec<String> {
+    fn see_cluster(&mut self, namespace: &str, cluster: &str) -> Vec<Key> {
         let key = (namespace.to_owned(), cluster.to_owned());
         let now = self.shared.cluster(namespace, cluster);
         let before = match &now {
@@ -112,24 +117,31 @@ impl<K: Reconciled> Queue<K> {
     }
 
     /// Rebuilds the index after a new list, which does not report deletions one by one.
-    fn begin_anew(&mut self) -> Vec<ObjectRef<DeserializeGuard<K>>> {
-        let mut claims = Claims::default();
+    fn begin_anew(&mut self) -> Vec<Key> {
+        self.clusters = self.shared.clusters();
+        let mut claims = self.shared.claims();
+        let mut concerned = claims.forget_all(|namespace| self.covers(namespace));
         for resource in self.store.state() {
             if let Ok(resource) = &resource.0 {
-                claims.note(resource);
+                concerned.extend(claims.note(resource));
             }
         }
-        *self.shared.claims() = claims;
-        self.shared.count();
-        self.clusters = self.shared.clusters();
-        self.all()
+        concerned.retain(|(namespace, _)| !self.covers(namespace));
+        [concerned, self.all()].concat()
     }
 
-    fn all(&self) -> Vec<ObjectRef<DeserializeGuard<K>>> {
-        let resources = self.store.state();
-        let resources = resources.iter();
-        resources
-            .map(|resource| ObjectRef::from_obj(&**resource))
+    fn all(&self) -> Vec<Key> {
+        self.store
+            .state()
+            .iter()
+            .map(|resource| key(&**resource))
             .collect()
     }
+}
+
+fn key(resource: &impl Resource) -> Key {
+    (
+        resource.namespace().unwrap_or_default(),
+        resource.name_any(),
+    )
 }

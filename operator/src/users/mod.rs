@@ -19,6 +19,10 @@ impl Reconciled for RaftUser {
         &self.spec.cluster_ref.name
     }
 
+    fn named_namespace(&self) -> Option<&str> {
+        self.spec.cluster_ref.namespace.as_deref()
+    }
+
     fn name_at_brokers(&self) -> String {
         self.username()
     }

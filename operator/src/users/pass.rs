@@ -9,29 +9,35 @@ use kube::runtime::controller::Action;
 
 use super::secrets::{Secrets, random_key};
 use crate::brokers::BrokerError;
-use crate::crd::{KeyRotationPhase, RaftUser, RaftUserStatus};
+use crate::crd::{KeyRotationPhase, RaftUser, RaftUserStatus, Tenant};
 use crate::names::FINALIZER;
 use crate::plan::Notice;
-use crate::plan::declared::{ClusterFacts, Found, Outcome, Problem, blocker, joined};
+use crate::plan::declared::{Access, ClusterFacts, Found, Outcome, Problem, joined};
+use crate::plan::tenancy::confined;
 use crate::plan::user_keys::UserKeys;
-use crate::plan::users::{Progress, again, fallbacks, owner, status, wanted, writable};
+use crate::plan::users::{Progress, again, fallbacks, owner, refusal, status, wanted, writable};
 use crate::topics::{PassError, Shared, problem};
 
 pub(super) async fn reconcile(user: &RaftUser, shared: &Shared) -> Result<Action, PassError> {
-    let name = &user.spec.cluster_ref.name;
-    let cluster = shared.cluster(&user.namespace().unwrap_or_default(), name);
-    let blocker = blocker(name, cluster.as_ref());
+    let access = shared.access(user);
+    let has_cluster = !access.has_no_cluster();
+    let Access {
+        cluster,
+        tenant,
+        blocker,
+        refusal: unfit,
+    } = access;
     let pass = Pass {
         user,
         shared,
-        cluster: cluster.unwrap_or_default(),
+        cluster,
+        tenant,
         before: user.status.clone().unwrap_or_default(),
     };
     if user.metadata.deletion_timestamp.is_some() {
         return pass.finalize(blocker).await;
     }
     // The finalizer must be set before the user is created.
-    let has_cluster = !blocker.as_ref().is_some_and(Problem::has_no_cluster);
     if shared.set_finalizer(user, has_cluster).await? {
         return Ok(Action::await_change());
     }
@@ -43,7 +49,7 @@ pub(super) async fn reconcile(user: &RaftUser, shared: &Shared) -> Result<Action
     {
         return pass.report(&Progress::blocked(problem)).await;
     }
-    let progress = match blocker {
+    let progress = match unfit.or_else(|| pass.refused_whole()).or(blocker) {
         Some(problem) if problem.is_pause() && pass.was_settled() => {
             return Ok(Action::await_change());
         }
@@ -63,10 +69,20 @@ struct Pass<'a> {
     user: &'a RaftUser,
     shared: &'a Shared,
     cluster: ClusterFacts,
+    tenant: Option<Tenant>,
     before: RaftUserStatus,
 }
 
 impl Pass<'_> {
+    /// Returns why nothing is done for the user of a tenant. One that applications may use keeps the rights that are allowed.
+    fn refused_whole(&self) -> Option<Problem> {
+        let (tenant, name) = (self.tenant.as_ref()?, self.user.username());
+        if !tenant.owns(&name) {
+            return Some(tenant.foreign("user", &name));
+        }
+        refusal(self.user, tenant).filter(|_| self.before.secret_name.is_none())
+    }
+
     async fn publish_ca(&self) -> Result<bool, Problem> {
         let (secrets, keyring) = Secrets::open(&self.shared.context, self.user).await?;
         secrets
@@ -93,6 +109,10 @@ impl Pass<'_> {
             let progress = Progress {
                 brokers,
                 keyring: Some(keyring.clone()),
+                refusal: self
+                    .tenant
+                    .as_ref()
+                    .and_then(|tenant| refusal(self.user, tenant)),
                 has_newer_key: matches!(&chosen, Ok(Some(key)) if key != keyring.valid().0),
                 secret: (chosen.clone().and(published))
                     .map(|exists| exists.then_some(()))
@@ -120,7 +140,11 @@ impl Pass<'_> {
             (name.clone(), found.map_err(|error| problem(name, error)))
         });
         let owners: Found<String> = join_all(owners).await.into_iter().collect();
-        let writable = writable(self.user, &self.shared.standing(self.user), &owners);
+        let writable = writable(
+            self.user,
+            &self.shared.standing(self.user, &self.cluster),
+            &owners,
+        );
         let puts = writable.into_iter().map(|(name, mut result)| async move {
             if result.is_ok() {
                 let put = self.put(&name, keyring).await;
@@ -139,13 +163,17 @@ impl Pass<'_> {
     /// Brokers never reveal a key, so only a write can tell whether they have the right one.
     async fn put(&self, broker_name: &str, keyring: &UserKeys) -> Result<(), BrokerError> {
         let leader = self.shared.leader(self.user, broker_name)?;
-        let (user, wanted) = (self.user.username(), wanted(self.user, keyring));
+        let confine = |user| match &self.tenant {
+            Some(tenant) => confined(user, Some(tenant)),
+            None => user,
+        };
+        let (user, wanted) = (self.user.username(), confine(wanted(self.user, keyring)));
         let is_changed = leader.put_user(wanted.clone()).await;
         if matches!(is_changed, Err(BrokerError::Refused { .. }))
             && let Ok(Some(present)) = leader.user(&user).await
         {
             for fallback in fallbacks(&wanted, keyring, &present) {
-                let result = leader.put_user(fallback).await;
+                let result = leader.put_user(confine(fallback)).await;
                 if !matches!(result, Err(BrokerError::Refused { .. })) {
                     break;
                 }

@@ -18,6 +18,7 @@ use crate::names::{PORT_NAMESRV, cluster_labels, grpc_endpoint, namesrv, server_
 use crate::plan::declared::Problem;
 use crate::plan::user_keys::{Key, UserKeys};
 use crate::reconcile::Context;
+use crate::topics::Reconciled as _;
 
 const KEYRING: &str = "keyring.json";
 const SECRET_KEY: &str = "secretKey";
@@ -54,7 +55,12 @@ impl<'a> Secrets<'a> {
         let namespace = user.namespace().unwrap_or_default();
         // Unlike the specification, a Service has only what the API server accepts.
         let service = namesrv(&user.spec.cluster_ref.name);
-        let service = context.caches.services.get(&namespace, &service);
+        // A tenant's Secret inherits nothing.
+        let service = context
+            .caches
+            .services
+            .get(&namespace, &service)
+            .filter(|_| user.home() == namespace);
         let mut secrets = Self {
             inherited: service.map(|service| InheritedMetadata::of(&service.metadata).for_data()),
             api: Api::namespaced(context.topics.client.clone(), &namespace),
@@ -129,7 +135,7 @@ impl<'a> Secrets<'a> {
         if secret.resource_version().is_none() && !may_create {
             return Ok(false);
         }
-        let namespace = user.namespace().unwrap_or_default();
+        let namespace = user.home();
         let host = server_name(&user.spec.cluster_ref.name, &namespace);
         let mut data = vec![
             ("accessKey", user.username()),
@@ -237,7 +243,13 @@ fn failed(message: impl Into<String>) -> Problem {
 }
 
 fn refused(error: ApplyError) -> Problem {
-    failed(error.to_string())
+    let is_forbidden = matches!(&error, ApplyError::Api { source, .. } if matches!(&**source, kube::Error::Api(status) if status.code == 403));
+    match is_forbidden {
+        true => failed(format!(
+            "{error}; if the operator lacks the right, add the namespace to secrets.namespaces of its chart"
+        )),
+        false => failed(error.to_string()),
+    }
 }
 
 #[cfg(test)]

@@ -442,3 +442,13 @@ groups:
           summary: "members of group {{ $labels.group }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} have different subscriptions"
           description: Messages that only some members subscribe to wait until all do.
           runbook: broker/docs/monitoring.md#raftmqsubscriptionsdiffer
+
+      # A new leader takes two minutes to find such a lane again.
+      - alert: RaftmqLaneForgotten
+        expr: max by (namespace, raftmq_cluster, group) (max_over_time(raftmq_lane_forgotten_messages[3m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "no canary reads lane {{ $labels.group }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }}"
+          description: Its marked messages reach nobody until a canary runs, or the lane is removed.
+          runbook: broker/docs/monitoring.md#raftmqlaneforgotten

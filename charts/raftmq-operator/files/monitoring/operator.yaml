@@ -27,10 +27,20 @@ groups:
             {{ with $labels.namespace }}namespace {{ . }}{{ else }}all namespaces{{ end }}
           description: It does not see changes of them. Its log has the answer of the API server.
           runbook: broker/docs/monitoring.md#raftmqoperatorwatchfailing
+      # Whoever gives up a disk on purpose deletes its pod within this time.
+      - alert: RaftmqClaimDeleted
+        expr: max by (namespace, raftmq_cluster, claim) (raftmq_operator_claim_deleted) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "claim {{ $labels.claim }} of RaftCluster {{ $labels.namespace }}/{{ $labels.raftmq_cluster }} was deleted"
+          description: Its volume is lost when its pod ends. Condition Degraded says how to save the data.
+          runbook: broker/docs/monitoring.md#raftmqclaimdeleted
+      # New members and volumes may take hours, which RaftmqClusterNotReady reports.
       - alert: RaftmqRollStuck
         expr: >-
           max by (namespace, cluster, raftmq_cluster) (
-          raftmq_operator_cluster_condition{condition="ConfigApplied", status="False", reason!="Paused"}) == 1
+          raftmq_operator_cluster_condition{condition="ConfigApplied", status="False", reason!~"Paused|Pending"}) == 1
         for: 30m
         labels: {severity: warning}
         annotations:

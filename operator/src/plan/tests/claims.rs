@@ -1,5 +1,8 @@
 //! Claims that are deleted with the RaftCluster, and claims that stay.
 
+use super::lifecycle::Event;
+use super::listeners::pass_over;
+use super::sim::{POLICY, Sim};
 use super::*;
 use crate::observe::ClaimFacts;
 
@@ -70,70 +73,98 @@ fn a_claim_that_is_not_watched_is_labelled_once_a_broker_runs_on_it() {
     }
 }
 
-/// Returns the desired number of pods and the step.
-fn size_and_step(cluster: &ValidCluster, world: &World) -> (Value, Option<Step>) {
-    let planned = plan(Input {
-        cluster,
-        invalid: None,
-        status: &settled(),
-        world,
-        refused: &[],
-        failures: &[],
-        now: now(),
-    });
-    let planned = planned.unwrap();
-    let mut objects = planned.apply.iter();
-    let set = objects.find(|object| object.resource.kind == "StatefulSet");
-    let replicas = set.unwrap().body["spec"]["replicas"].clone();
-    (replicas, planned.step)
+#[test]
+fn a_change_that_only_protects_volumes_applies_while_paused_and_is_confirmed_afterwards() {
+    let plan_for = |when_deleted: &str, owners: Value| {
+        let storage = json!({"size": "10Gi", "whenDeleted": when_deleted});
+        let mut cluster = validate(&resource(json!({"storage": storage})), &defaults()).unwrap();
+        let (mut world, mut status) = (world(&leader_and_followers()), settled());
+        let group = world.groups.get_mut("broker-a").unwrap();
+        schedule(group);
+        for claim in group.claims.values_mut() {
+            claim.owners = serde_json::from_value(owners.clone()).unwrap();
+        }
+        pass_over(&cluster, &mut status, &mut world);
+        cluster.spec.paused = true;
+        let step = pass_over(&cluster, &mut status, &mut world).step;
+        let said = ["ConfigApplied", "Ready"].map(|kind| condition(&status, kind).1.to_owned());
+        (step.map(|step| step.name()), said.join(" "))
+    };
+    let (owned, free) = (json!([{"uid": "uid-1"}]), json!([]));
+    let said = |text: &str| text.to_owned();
+    assert_eq!(
+        plan_for("Retain", owned),
+        (Some("own_claim"), said("Pending UpdatingClaims"))
+    );
+    assert_eq!(
+        plan_for("Retain", free.clone()),
+        (None, said("Applied AllMembersReady"))
+    );
+    assert_eq!(
+        plan_for("Delete", free),
+        (None, said("Paused UpdatingClaims"))
+    );
 }
 
 #[test]
-fn the_volume_of_a_broker_that_leaves_goes_although_the_cluster_owns_all() {
-    let storage = json!({"size": "10Gi", "whenDeleted": "Delete", "whenScaled": "Delete"});
-    let spec = json!({"storage": storage, "replicas": 1});
-    let cluster = validate(&resource(spec), &defaults()).unwrap();
-    // The group has removed the other members.
-    let roles = [Role::Leader, Role::Learner, Role::Learner];
-    let views = roles.into_iter().zip(1..).map(|(role, id)| {
-        let mut view = formed(id, role);
-        view.members.truncate(1);
-        view
-    });
-    let mut world = world(&views.collect::<Vec<_>>());
-    let group = world.groups.get_mut("broker-a").unwrap();
-    for ordinal in 0..3 {
-        let owner = json!({"kind": "RaftCluster", "uid": "uid-1"});
-        let claim = ClaimFacts {
-            uid: "claim".to_owned(),
-            resource_version: "1".to_owned(),
-            settings: ClaimSettings::default(),
-            size: None,
-            capacity: None,
-            terminating: false,
-            owners: vec![serde_json::from_value(owner).unwrap()],
-        };
-        group.claims.insert(pod(ordinal), claim);
+fn the_claim_of_a_former_member_is_deleted_last() {
+    let mut sim = Sim::settled(3);
+    sim.spec["storage"]["whenScaled"] = json!("Delete");
+    sim.spec["replicas"] = json!(1);
+    while sim.steps.len() < 2 {
+        assert_eq!(sim.claims.len(), 3);
+        sim.turn();
+        sim.pass(0);
+        assert_ne!(condition(&sim.status, "ConfigApplied").0, "True");
     }
-    // Kubernetes deletes a claim that only the pod owns.
-    for ordinal in [1, 2] {
-        let (replicas, step) = size_and_step(&cluster, &world);
-        assert_eq!(replicas, 3);
-        let Some(Step::OwnClaim {
-            pod: of, owners, ..
-        }) = step
-        else {
-            panic!("{step:?}");
-        };
-        assert_eq!((&of, &*owners.1), (&pod(ordinal), "[]"));
-        let claims = &mut world.groups.get_mut("broker-a").unwrap().claims;
-        claims.get_mut(&of).unwrap().owners.clear();
+    assert_eq!(sim.pods.len(), 1, "{:?}", sim.steps);
+    sim.settle();
+    let deleted = |ordinal| format!("delete claim {}", pod(ordinal));
+    assert_eq!(sim.steps, ["voters [1]", &deleted(1), &deleted(2)]);
+}
+
+#[test]
+fn claims_that_were_kept_before_stay_when_the_policy_changes() {
+    let mut sim = Sim::settled(5);
+    sim.spec["replicas"] = json!(3);
+    sim.settle();
+    sim.spec["storage"]["whenScaled"] = json!("Delete");
+    sim.run(10);
+    assert_eq!(sim.claims.len(), 5);
+}
+
+#[test]
+fn a_stateful_set_loses_its_policy_to_delete_even_while_paused() {
+    let mut sim = Sim::settled(3);
+    sim.spec["storage"]["whenScaled"] = json!("Delete");
+    sim.spec["paused"] = json!(true);
+    sim.set_json().unwrap()["spec"][POLICY]["whenScaled"] = json!("Delete");
+    sim.run(3);
+    sim.happen(Event::ScaleSet(0));
+    sim.run(3);
+    sim.spec["paused"] = json!(false);
+    sim.settle();
+    assert_eq!(sim.steps, ["retain"]);
+}
+
+#[test]
+fn volumes_grow_while_a_broker_cannot_join_and_without_a_leader() {
+    let joining = [Event::Mistake(0, 0), Event::Scale(5)];
+    for events in [joining, [Event::NodeLost(0), Event::Turn]] {
+        let mut sim = Sim::settled(3);
+        for event in events {
+            sim.happen(event);
+        }
+        let is_leaderless = sim.pods[&0].is_lost;
+        sim.pods.get_mut(&1).unwrap().is_lost = is_leaderless;
+        sim.run(5);
+        sim.happen(Event::Grow(20));
+        sim.run(8);
+        assert!(
+            sim.claims.values().all(|claim| claim.size == "20Gi"),
+            "{:?}",
+            sim.steps
+        );
+        assert_eq!(condition(&sim.status, "ConfigApplied").0, "False");
     }
-    assert_eq!(size_and_step(&cluster, &world), (json!(1), None));
-    let group = world.groups.get_mut("broker-a").unwrap();
-    group.pods.remove(&pod(2));
-    let owner = json!({"kind": "Pod", "uid": "pod-2"});
-    let owners = &mut group.claims.get_mut(&pod(2)).unwrap().owners;
-    owners.push(serde_json::from_value(owner).unwrap());
-    assert_eq!(size_and_step(&cluster, &world).1, None, "it is about to go");
 }

@@ -576,6 +576,10 @@ pub(super) enum Event {
     /// New cpu requests for the brokers, and whether nodes can apply them in place.
     Resources(u8, bool),
     Hibernate(bool),
+    Pause(bool),
+    /// Somebody deletes a claim, or lowers the replicas of the StatefulSet.
+    DeleteClaim(u32),
+    ScaleSet(u32),
     /// A person asks for a broker to become the master, possibly at the cost of lost messages.
     Promote(u32, bool),
     Elect,
@@ -652,6 +656,9 @@ impl Sim {
                 self.refuses_resizes = !can;
             }
             Event::Hibernate(asked) => self.spec["hibernate"] = json!(asked),
+            Event::Pause(asked) => self.spec["paused"] = json!(asked),
+            Event::DeleteClaim(ordinal) => self.lose_claim(ordinal),
+            Event::ScaleSet(replicas) => self.scale_set(replicas),
             // Losing more disks than the group tolerates is outside the operator's responsibility.
             Event::DiskLost(ordinal) if self.bears_a_loss(ordinal) => {
                 if let Some(claim) = self.claims.get_mut(&ordinal) {
@@ -675,6 +682,27 @@ impl Sim {
             Event::Pass(ends_early) => self.pass(ends_early),
         }
         self.elect();
+    }
+
+    fn lose_claim(&mut self, ordinal: u32) {
+        if let Some(claim) = self.claims.get_mut(&ordinal) {
+            claim.terminating = true;
+        }
+    }
+
+    fn scale_set(&mut self, replicas: u32) {
+        if let Some(set) = self.set.as_mut().filter(|set| set.0 > replicas) {
+            set.0 = replicas;
+            self.set_json().unwrap()["spec"]["replicas"] = json!(replicas);
+        }
+    }
+
+    /// Runs this many turns, each with a pass.
+    pub(super) fn run(&mut self, turns: usize) {
+        for _ in 0..turns {
+            self.turn();
+            self.pass(0);
+        }
     }
 
     fn bears_a_loss(&self, ordinal: u32) -> bool {

@@ -11,6 +11,9 @@ use crate::plan::restore::to_ask;
 /// A storage class that does not exist.
 pub(super) const NO_CLASS: &str = "missing";
 
+/// The field by which a StatefulSet deletes claims.
+pub(super) const POLICY: &str = "persistentVolumeClaimRetentionPolicy";
+
 /// A data folder.
 #[derive(Debug, Clone)]
 pub(super) struct Folder {
@@ -48,7 +51,7 @@ pub(super) struct Claim {
     pub(super) size: String,
     capacity: String,
     pub(super) settings: ClaimSettings,
-    terminating: bool,
+    pub(super) terminating: bool,
     /// Whether its volume was on a node that has been deleted.
     pub(super) is_stranded: bool,
     pub(super) folder: Option<Folder>,
@@ -161,8 +164,6 @@ pub(super) struct Sim {
     pub(super) is_rigid: bool,
     /// Whether nodes refuse to resize running pods.
     pub(super) refuses_resizes: bool,
-    /// Whether the StatefulSet deletes the claims of pods that are scaled in.
-    deletes_claims: bool,
     /// Slices that lead clients to an address.
     pub(super) slices: Vec<(String, String)>,
     /// Published Events.
@@ -200,7 +201,6 @@ impl Sim {
             is_set_due: false,
             is_rigid: false,
             refuses_resizes: false,
-            deletes_claims: false,
             slices: vec![],
             told: vec![],
             unready_for: Duration::from_hours(24),
@@ -234,6 +234,31 @@ impl Sim {
 
     pub(super) fn cluster(&self) -> ValidCluster {
         validate(&resource(self.spec.clone()), &defaults()).unwrap()
+    }
+
+    pub(super) fn set_json(&mut self) -> Option<&mut Value> {
+        let key = ("StatefulSet".to_owned(), "orders-broker-a".to_owned());
+        self.children.get_mut(&key)
+    }
+
+    /// Fails if the volume of a member would go with this pod, and nobody has given it up.
+    fn check_stop(&self, ordinal: u32) {
+        let Some(claim) = self.claims.get(&ordinal).filter(|claim| claim.terminating) else {
+            return;
+        };
+        let mut recorded = self.status.groups[0].members.iter();
+        let is_given_up = recorded.any(|one| one.given_up_claim.as_ref() == Some(&claim.uid));
+        let is_member = claim
+            .folder
+            .as_ref()
+            .is_some_and(|one| one.is_of(&self.members));
+        // A slave that is scaled in is a member until its pod is gone.
+        let leaves = self.is_master_slave() && ordinal >= self.cluster().spec.replicas;
+        assert!(
+            is_given_up || leaves || !is_member,
+            "the volume of {ordinal} is lost: {:?}",
+            self.steps
+        );
     }
 
     pub(super) fn is_master_slave(&self) -> bool {
@@ -341,9 +366,11 @@ impl Sim {
                 self.download(ordinal, incarnation);
             }
         }
-        // Scaled in: the pod is deleted, and its claim with it if requested.
         self.pods.retain(|ordinal, _| *ordinal < replicas);
-        if self.deletes_claims {
+        if self
+            .set_json()
+            .is_some_and(|set| set["spec"][POLICY]["whenScaled"] == "Delete")
+        {
             self.claims.retain(|ordinal, _| *ordinal < replicas);
         }
         self.elect();
@@ -644,10 +671,16 @@ impl Sim {
                 if let Some(flaw) = Flaw::of(mark) {
                     self.flaws.insert(revision.clone(), flaw);
                 }
-                let policy = &body["spec"]["persistentVolumeClaimRetentionPolicy"];
-                self.deletes_claims = policy["whenScaled"] == "Delete";
+                assert_eq!(body["spec"][POLICY]["whenScaled"], "Retain");
+                let replicas = u32::try_from(body["spec"]["replicas"].as_u64().unwrap()).unwrap();
+                let had = self.set.as_ref().map_or(0, |set| set.0);
+                for (ordinal, pod) in self.pods.range(replicas..had.max(replicas)) {
+                    if !pod.terminating {
+                        self.check_stop(*ordinal);
+                    }
+                }
                 self.set = Some((
-                    u32::try_from(body["spec"]["replicas"].as_u64().unwrap()).unwrap(),
+                    replicas,
                     revision,
                     size["storage"].as_str().unwrap().to_owned(),
                 ));
@@ -729,6 +762,10 @@ impl Sim {
                 let pod = self.pods.get_mut(&group.ordinal(&pod).unwrap());
                 pod.unwrap().is_spare = is_spare;
             }
+            Step::RetainClaims { .. } => {
+                self.steps.push("retain".to_owned());
+                self.set_json().unwrap()["spec"][POLICY]["whenScaled"] = json!("Retain");
+            }
             Step::DeleteConfig { .. } => {}
             // There is only one group here, and no live files.
             other => unreachable!("{other:?}"),
@@ -767,7 +804,13 @@ impl Sim {
 
     fn delete_claim(&mut self, group: &GroupId, pod: &str, uid: &str) {
         self.steps.push(format!("delete claim {pod}"));
-        let is_master_slave = self.is_master_slave();
+        let (is_master_slave, status) = (self.is_master_slave(), &self.status.groups[0]);
+        let is_given_up = status
+            .member(pod)
+            .is_some_and(|one| one.given_up_claim.is_some());
+        let is_asked =
+            self.spec["storage"]["whenScaled"] == "Delete" || status.volume_move.is_some();
+        assert!(is_given_up || is_asked, "nobody has asked for it");
         let claim = self.claims.get_mut(&group.ordinal(pod).unwrap()).unwrap();
         assert_eq!(claim.uid, uid);
         claim.terminating = true;
@@ -879,6 +922,7 @@ impl Sim {
     fn end_pod(&mut self, group: &GroupId, what: &str, pod: &str, uid: &str, force: bool) {
         let ordinal = group.ordinal(pod).unwrap();
         self.steps.push(format!("{what} {ordinal}"));
+        self.check_stop(ordinal);
         if what == "evict" && self.is_master_slave() {
             let leader = self.leader;
             let others = self.live().into_iter().filter(|id| Some(*id) != leader);
@@ -921,7 +965,9 @@ impl Sim {
                     (voters, replicas)
                 );
                 assert_eq!(self.pods.len(), replicas);
-                assert!(self.claims.len() == replicas || !self.deletes_claims);
+                assert!(
+                    self.claims.len() == replicas || self.spec["storage"]["whenScaled"] != "Delete"
+                );
                 return;
             }
         }

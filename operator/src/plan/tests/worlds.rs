@@ -44,6 +44,9 @@ pub(super) fn fresh(node_id: u64) -> NodeView {
         security: None,
         drain: None,
         archive: None,
+        release: String::new(),
+        feature_level: 0,
+        feature_level_max: 0,
     }
 }
 

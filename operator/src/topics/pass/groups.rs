@@ -18,7 +18,8 @@ impl<K: Declared> Pass<'_, K> {
 
     /// Whether the resource declares a lane, or has yet to close one that it has declared.
     pub(super) fn has_lane(&self) -> bool {
-        self.resource.lane().is_some() || self.lane_record().is_some()
+        self.resource.lane().is_some() && self.refusal.is_none()
+            || self.lane_record().is_some() && !self.is_foreign
     }
 
     /// Opens or closes the lane as specified. Returns the state after that.
@@ -26,9 +27,24 @@ impl<K: Declared> Pass<'_, K> {
         let Some(wanted) = self.resource.lane() else {
             return self.withdraw_lane().await;
         };
-        let (lane, record) = ((self.name.as_str(), &wanted), self.lane_record());
-        self.follow(|views| lanes::declared(lane, self.generation(), record, views))
-            .await
+        let (lane, generation) = ((self.name.as_str(), &wanted), self.generation());
+        let known = self
+            .resource
+            .status()
+            .and_then(|status| status.data_id.as_ref());
+        let ids = known.zip(self.access.cluster.data_id.as_ref());
+        let is_other = ids.is_some_and(|(known, present)| known != present);
+        self.follow(|views| {
+            let record = self.lane_record().map(|record| match is_other {
+                true => record.in_other_data(generation, views),
+                false => record,
+            });
+            let mut plan = lanes::declared(lane, generation, record, views);
+            // An opening is recorded before the first call.
+            plan.open.retain(|_| record == self.lane_record());
+            plan
+        })
+        .await
     }
 
     /// Closes the lane of the resource, if it has one.
@@ -49,7 +65,7 @@ impl<K: Declared> Pass<'_, K> {
     }
 
     async fn lane_views(&self) -> Views {
-        let asked = self.broker_names.iter().map(|broker_name| async move {
+        let asked = self.broker_names().iter().map(|broker_name| async move {
             let view = async { self.leader(broker_name)?.lane(&self.name).await };
             let view = view.await.map_err(|error| problem(broker_name, error));
             (broker_name.clone(), view)
@@ -75,7 +91,8 @@ impl<K: Declared> Pass<'_, K> {
             let wanted = self.resource.lane().unwrap_or_default();
             let opened = async {
                 let leader = self.leader(broker_name)?;
-                leader.open_lane(&self.name, wanted).await
+                let force = self.lane_record().is_some_and(Record::may_force);
+                leader.open_lane(&self.name, wanted, force).await
             };
             let failure = match opened.await {
                 Ok(()) => {
