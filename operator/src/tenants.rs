@@ -35,6 +35,8 @@ type Outcome = Result<BTreeSet<StoppedGroup>, String>;
 struct Rounds {
     /// Uid of the cluster, and its tenants.
     subject: (String, Vec<Tenant>),
+    /// Whether it has or had any. A pass over a user that was under way at the last removal may have enabled it again.
+    had_tenants: bool,
     /// At most one round, which ends when this is dropped.
     running: JoinSet<Outcome>,
     last: Option<(Outcome, Instant)>,
@@ -68,15 +70,16 @@ pub(crate) async fn note(
     );
     let subject = (cluster.owner.uid.clone(), tenants.clone());
     let known = context.tenants.0.lock().remove(&key);
+    let has_tenants = !tenants.is_empty() || !before.tenants.is_empty();
+    let had_tenants = has_tenants || known.as_ref().is_some_and(|known| known.had_tenants);
     let mut rounds = known
         .filter(|known| known.subject == subject)
         .unwrap_or_default();
-    rounds.subject = subject;
-    let has_tenants = !tenants.is_empty() || !before.tenants.is_empty();
+    (rounds.subject, rounds.had_tenants) = (subject, had_tenants);
     let is_due = match &rounds.last {
         // A resource that was created again may have left tenants out, so every cluster that can have some gets one round.
         None => has_tenants || Fitness::of(before) == Fitness::Fit,
-        Some((Ok(_), at)) => has_tenants && at.elapsed() > PAUSE,
+        Some((Ok(_), at)) => had_tenants && at.elapsed() > PAUSE,
         Some((Err(_), at)) => at.elapsed() > PAUSE_AFTER_FAILURE,
     };
     let mut patience = Duration::ZERO;
@@ -123,29 +126,36 @@ async fn round(
     Ok(results?.into_iter().flatten().collect())
 }
 
+/// A user that cannot be changed does not hold up the others.
 async fn confine_users(leader: &Leader, tenants: &[Tenant]) -> Result<(), BrokerError> {
-    let mut result = Ok(());
-    for user in leader.users().await? {
-        let Some(namespace) = namespace_of(&user) else {
-            continue;
+    let (mut result, mut after) = (Ok(()), String::new());
+    loop {
+        let page = leader.users_after(&after).await?;
+        let Some(last) = page.iter().map(|user| &user.name).max() else {
+            return result;
         };
-        let tenant = tenants.iter().find(|tenant| tenant.namespace == namespace);
-        let allowed = confined(user.clone(), tenant);
-        if allowed != user {
-            tracing::info!(user = user.name, namespace, allowed.disabled, "confined");
-            result = result.and(leader.put_rights(allowed).await);
+        after.clone_from(last);
+        for user in page {
+            let Some(namespace) = namespace_of(&user) else {
+                continue;
+            };
+            let tenant = tenants.iter().find(|tenant| tenant.namespace == namespace);
+            let allowed = confined(user.clone(), tenant);
+            if allowed != user {
+                tracing::info!(user = user.name, namespace, allowed.disabled, "confined");
+                result = result.and(leader.put_rights(allowed).await);
+            }
         }
     }
-    result
 }
 
-/// Returns the stopped groups of these topics.
+/// Returns the stopped groups of these topics. One that cannot be changed does not hold up the others.
 async fn limit_topics(
     leader: &Leader,
     tenants: &[Tenant],
     topics: &BTreeSet<String>,
 ) -> Result<Vec<StoppedGroup>, BrokerError> {
-    let mut stopped = Vec::new();
+    let (mut result, mut stopped) = (Ok(()), Vec::new());
     for topic in topics {
         let answer = leader.topic(topic, true).await?;
         let Some(present) = answer.config else {
@@ -158,7 +168,7 @@ async fn limit_topics(
                 attributes,
                 ..TopicConfig::default()
             };
-            leader.put_topic(topic, change).await?;
+            result = result.and(leader.put_topic(topic, change).await);
         }
         let groups = answer.stopped_groups.into_iter();
         stopped.extend(groups.map(|group| StoppedGroup {
@@ -166,5 +176,5 @@ async fn limit_topics(
             group,
         }));
     }
-    Ok(stopped)
+    result.map(|()| stopped)
 }

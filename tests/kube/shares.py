@@ -169,8 +169,13 @@ def stopped(checks, platform):
     address, security = leader_address(platform.cluster.group()), platform.bank.security()
     remoting.commit_offset(address, "bank-readers", SHARED, 0, 0, **security)
     platform.change(tenants=[platform.tenants[0], tenant(BANK, "Sub", unreadRetention="7d")]).await_ready()
-    found = {one["namespace"]: one.get("stoppedGroups") for one in platform.cluster.status()["tenants"]}
-    checks.check(found[BANK] == [{"topic": SHARED, "group": "bank-readers"}], "a stopped group is named", found)
+
+    def named():
+        return next(one for one in platform.cluster.status()["tenants"] if one["namespace"] == BANK).get("stoppedGroups")
+
+    # A group counts as reading for 30 s after its last pull.
+    found = e2e.await_that("a stopped group", APPLIED, named)
+    checks.check(found == [{"topic": SHARED, "group": "bank-readers"}], "a stopped group is named", found)
     checks.check("retention.unread.bank-" in platform.topic(SHARED), "the topic limits its backlog")
     platform.change(tenants=platform.tenants).await_ready()
     checks.check("retention.unread" not in platform.topic(SHARED), "until the share has no limit any more")

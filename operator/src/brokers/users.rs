@@ -7,18 +7,23 @@ pub use raftmq_api::admin::{PolicyEntry, User};
 use super::BrokerError;
 use super::topics::Leader;
 
-/// Largest list of users that is accepted, about 10,000 of them. Unit: bytes.
+/// Largest page of users that is accepted. Unit: bytes.
 const LIST_BYTES_MAX: usize = 4 << 20;
 
 impl Leader {
-    /// Returns all users without their secrets.
-    pub(crate) async fn users(&self) -> Result<Vec<User>, BrokerError> {
+    /// Returns the next page of users, without their secrets; an empty one after the last.
+    pub(crate) async fn users_after(&self, after: &str) -> Result<Vec<User>, BrokerError> {
         let mut client = self
             .client
             .clone()
             .max_decoding_message_size(LIST_BYTES_MAX);
-        let listed = client.list_users(admin::ListUsersRequest::default());
-        Ok(self.answer(listed).await?.users)
+        let request = admin::ListUsersRequest {
+            name: String::new(),
+            after: Some(after.to_owned()),
+        };
+        let mut users = self.answer(client.list_users(request)).await?.users;
+        users.retain(|user| user.name.as_str() > after);
+        Ok(users)
     }
 
     /// Replaces all of an existing user but its secrets.
@@ -44,6 +49,7 @@ impl Leader {
     pub(crate) async fn user(&self, name: &str) -> Result<Option<User>, BrokerError> {
         let request = admin::ListUsersRequest {
             name: name.to_owned(),
+            after: None,
         };
         let answer = self.answer(self.client.clone().list_users(request)).await?;
         Ok(answer.users.into_iter().find(|user| user.name == name))

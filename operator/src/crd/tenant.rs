@@ -99,9 +99,9 @@ pub(crate) struct TenantStatus {
     /// Its consumer groups that hold a backlog in a shared topic and do not read it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) stopped_groups: Vec<StoppedGroup>,
-    /// The topics that have or had an `unreadRetention` for it.
+    /// The topics that are or were shared with it. Its groups may still hold a backlog in a former one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) limited_topics: Vec<String>,
+    pub(crate) topics: Vec<String>,
 }
 
 /// A consumer group that holds a backlog in a topic.

@@ -65,17 +65,14 @@ impl Fitness {
     }
 }
 
-/// Returns the topics that are shared, and those that may still have the limit of a former share.
+/// Returns the topics that are shared, and those that were.
 pub(crate) fn topics(tenants: &[Tenant], before: &RaftClusterStatus) -> BTreeSet<String> {
     let shared = tenants
         .iter()
         .flat_map(|tenant| &tenant.shares)
         .map(|share| &share.topic);
-    let limited = before
-        .tenants
-        .iter()
-        .flat_map(|tenant| &tenant.limited_topics);
-    shared.chain(limited).cloned().collect()
+    let former = before.tenants.iter().flat_map(|tenant| &tenant.topics);
+    shared.chain(former).cloned().collect()
 }
 
 /// Returns the changes that give a topic with these attributes the limits of its shares, and no others.
@@ -121,20 +118,13 @@ pub(super) fn statuses(
             .tenants
             .iter()
             .find(|one| one.namespace == tenant.namespace);
-        let mut status = old
-            .filter(|_| stopped.is_none())
-            .cloned()
-            .unwrap_or_default();
+        let mut status = old.cloned().unwrap_or_default();
         status.namespace.clone_from(&tenant.namespace);
-        let limited = tenant
-            .shares
-            .iter()
-            .filter(|share| share.unread_retention.is_some());
         status
-            .limited_topics
-            .extend(limited.map(|share| share.topic.clone()));
-        status.limited_topics.sort();
-        status.limited_topics.dedup();
+            .topics
+            .extend(tenant.shares.iter().map(|share| share.topic.clone()));
+        status.topics.sort();
+        status.topics.dedup();
         if let Some(stopped) = stopped {
             let own = stopped.iter().filter(|one| tenant.owns(&one.group));
             status.stopped_groups = own.take(STOPPED_MAX).cloned().collect();

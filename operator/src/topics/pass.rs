@@ -402,28 +402,31 @@ impl<K: Declared> Pass<'_, K> {
             return Ok(Action::await_change());
         }
         let (policy, blocker) = (self.deletion_policy(), self.access.blocker.as_ref());
-        let is_patient = self.access.tenant.is_some()
-            || elapsed(deleted_at, Timestamp::now()) < DELETION_PATIENCE;
+        let is_recent = elapsed(deleted_at, Timestamp::now()) < DELETION_PATIENCE;
+        let is_tenant = self.access.tenant.is_some();
         // The end of a lane may have taken days, so the deletion must not give up at the first election.
         let has_waited = self.resource.status().is_some_and(lanes::has_held_deletion);
+        let awaits_brokers = is_recent || is_tenant || has_waited;
         let mut next = match self.close_lane().await {
             Some(next) => next,
-            None => deletion(policy, &self.standing, blocker, is_patient || has_waited),
+            None => deletion(policy, &self.standing, blocker, awaits_brokers),
         };
         if next == Deletion::AtBrokers {
-            if let Some(problem) = self.lane_in_the_way().await {
-                let outcome = Outcome::Blocked(problem);
-                return self.report(&outcome, self.lane_record(), true).await;
-            }
-            let problems = self.delete().await;
+            let problems = match self.lane_in_the_way().await {
+                // The namespace of a tenant takes the consumers with it, without which no lane ends.
+                Some(problem) if is_tenant && !is_recent => vec![problem],
+                Some(problem) => {
+                    let outcome = Outcome::Blocked(problem);
+                    return self.report(&outcome, self.lane_record(), true).await;
+                }
+                None => self.delete().await,
+            };
             let problems: Vec<&Problem> = problems.iter().collect();
-            let is_away = problems.iter().any(|problem| problem.is_away());
             // A refusal may last for ever, as that of a lane whose canary has come back.
-            let is_patient = is_away && (is_patient || has_waited)
-                || elapsed(deleted_at, Timestamp::now()) < DELETION_PATIENCE;
+            let is_away = problems.iter().any(|problem| problem.is_away());
             next = match problems.is_empty() {
                 true => Deletion::Release(None),
-                false => after_failure(&problems, is_patient),
+                false => after_failure(&problems, is_recent || is_away && awaits_brokers),
             };
         }
         let why = match next {
@@ -457,7 +460,9 @@ impl<K: Declared> Pass<'_, K> {
 
     /// Closes the lane of a resource that is being deleted. Returns what to do if it may still be open.
     async fn close_lane(&self) -> Option<Deletion> {
-        if !self.has_lane() || matches!(self.standing, Standing::Younger(_)) {
+        // An opening is recorded before it is made.
+        let may_be_open = self.has_lane() && self.lane_record().is_some();
+        if !may_be_open || matches!(self.standing, Standing::Younger(_)) {
             return None;
         }
         let problems: Vec<Problem> = match &self.access.blocker {

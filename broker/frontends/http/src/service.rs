@@ -323,12 +323,15 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::ListUsersRequest>,
     ) -> Result<Response<admin::ListUsersResponse>, Status> {
         let ops = ops_for(&request)?;
-        let name = request.into_inner().name;
+        let admin::ListUsersRequest { name, after } = request.into_inner();
         let mut users = ops
             .users(&name)
             .await
             .map_err(|error| to_grpc_status(&error))?;
         users.retain(|user| name.is_empty() || user.name == name);
+        if let Some(after) = after {
+            users = super::users::page(users, &after);
+        }
         Ok(Response::new(admin::ListUsersResponse { users }))
     }
 

@@ -11,6 +11,9 @@ use raftmq_replica::lag;
 
 use super::MonitoringService;
 
+/// Most stopped groups in an answer.
+const STOPPED_MAX: usize = 500;
+
 /// Lists the groups that consume a topic, online or not.
 #[derive(Debug)]
 pub struct ListGroupsOfTopic<'a> {
@@ -81,6 +84,7 @@ impl MonitoringService {
                 lag::topics_of(&machine, group).contains(&topic)
                     && queues().iter().any(|queue| queue.messages(&machine) > 0)
             });
+            groups.truncate(STOPPED_MAX);
             groups
         };
         Ok(self.node.cold_reads.run(with_backlog).await?)
