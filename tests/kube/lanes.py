@@ -210,6 +210,7 @@ def created_again(checks, cluster):
     Declared("topic", TOPIC).await_ready()
     again.await_ready("False", "LaneRefused")
     for address in shop.addresses:
+        remoting.ask(address, remoting.HEART_BEAT, {}, crowd.heartbeat("canary", ["again"], [TOPIC]))
         remoting.commit_offset(address, "again", TOPIC, 0, 0)
     base.make()
     again.await_ready()

@@ -14,25 +14,29 @@ const GIVERS: [&str; 5] = [
     "operator/src/topics/",
     "operator/src/users/",
 ];
-/// Kinds of objects, types and statuses of conditions, and a type name.
-const OTHERS: [&str; 18] = [
+/// Kinds of objects, types and statuses of conditions, a policy, and a type name.
+const OTHERS: [&str; 22] = [
     "Applier",
     "Available",
     "ConfigApplied",
     "ConfigMap",
     "Degraded",
+    "Delete",
     "EndpointSlice",
     "False",
+    "Group",
     "NetworkPolicy",
     "Pod",
     "PodDisruptionBudget",
     "Progressing",
+    "RaftCluster",
     "RaftUser",
     "Secret",
     "SecurityApplied",
     "Service",
     "ServiceAccount",
     "StatefulSet",
+    "Topic",
     "True",
 ];
 

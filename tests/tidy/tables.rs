@@ -310,6 +310,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
             "raftmq-host",
             "raftmq-import",
             "raftmq-maintenance",
+            "raftmq-monitoring",
             "raftmq-node",
             "raftmq-peers",
             "raftmq-remoting",

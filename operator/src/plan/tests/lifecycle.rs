@@ -535,12 +535,14 @@ fn what_is_refused_is_said_in_one_order_whatever_was_tried_last() {
         failure("grow_claim", "no growth"),
         failure("evict", "no eviction"),
     ];
-    let said = [(); 2].map(|()| {
+    // The two steps take turns, and the first eviction is recorded.
+    let mut status = settled();
+    let [_, said @ ..] = [(); 3].map(|()| {
         failures.reverse();
         let input = Input {
             cluster: &cluster,
             invalid: None,
-            status: &settled(),
+            status: &status,
             world: &world,
             refused: &[],
             failures: &failures,
@@ -548,6 +550,7 @@ fn what_is_refused_is_said_in_one_order_whatever_was_tried_last() {
         };
         let planned = plan(input).unwrap();
         assert_eq!(planned.failures, failures);
+        status.clone_from(&planned.status);
         planned.status
     });
     assert_eq!(said[0], said[1]);
