@@ -1468,11 +1468,6 @@ spec:
                       description: Hash of the entry of `spec.tenants` that the brokers were last seen to follow.
                       nullable: true
                       type: string
-                    limitedTopics:
-                      description: The topics that have or had an `unreadRetention` for it.
-                      items:
-                        type: string
-                      type: array
                     namespace:
                       description: Name of the namespace.
                       type: string
@@ -1491,6 +1486,11 @@ spec:
                         - group
                         - topic
                         type: object
+                      type: array
+                    topics:
+                      description: The topics that are or were shared with it. Its groups may still hold a backlog in a former one.
+                      items:
+                        type: string
                       type: array
                   required:
                   - namespace
