@@ -239,8 +239,12 @@ pub(super) fn judge(cluster: &ValidCluster, found: &Found<'_>) -> Verdicts {
         from_causes("Degraded", ConditionStatus::True, &trouble).unwrap_or_else(|| healthy(groups));
     // What keeps the cluster from being ready, the cause before the effect.
     let config = config_applied(cluster, found);
-    // A refused write is already listed there, and so is what is pending if clients may miss it.
-    let is_listed = ["WriteRefused", PENDING].contains(&config.reason.as_str());
+    // A refused write is already listed there. What is pending counts only if a group lacks members or volumes.
+    let is_aside =
+        config.reason == PENDING && groups.iter().all(|group| group.unapplied.is_empty());
+    let is_listed = config.reason == "WriteRefused"
+        || is_aside
+        || config.reason == PENDING && !progress.is_empty();
     let is_new = config.truth != ConditionStatus::True && !is_listed;
     let not_applied = is_new.then(|| Cause {
         reason: config.reason.clone(),

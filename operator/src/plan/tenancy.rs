@@ -80,7 +80,7 @@ impl Tenant {
             format!(", and {} on topic {}", actions.join(" and "), share.topic)
         });
         let message = format!(
-            "namespace {} may not grant {}. It has the topics and groups that begin with {}, their dead letters{}",
+            "namespace {} may not have rules with {}. It has the topics and groups that begin with {}, their dead letters{}",
             self.namespace,
             refused.join("; "),
             self.prefix,

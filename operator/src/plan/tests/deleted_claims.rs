@@ -63,6 +63,18 @@ fn the_advice_saves_the_data_and_the_hibernation_follows() {
 }
 
 #[test]
+fn the_cluster_is_not_ready_until_the_last_deleted_claim_is_gone() {
+    let mut sim = Sim::settled(3);
+    for event in [Event::DeleteClaim(1), Event::Replace(1)] {
+        sim.happen(event);
+    }
+    while sim.claims.get(&1).is_none_or(|claim| claim.terminating) {
+        sim.run(1);
+        assert!(!sim.is_ready(), "{:?}", sim.steps);
+    }
+}
+
+#[test]
 fn a_lasting_copy_is_not_given_up_while_the_others_are_at_risk() {
     let mut sim = Sim::settled(3);
     for event in [
