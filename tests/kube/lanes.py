@@ -215,6 +215,8 @@ def created_again(checks, cluster):
     base.make()
     again.await_ready()
     checks.check(shop.lane("again") == ("open", "env=lime", 0), "a new cluster gets the lane", shop.lane("again"))
+    again.delete()
+    base.delete()
 
 
 def deleted(checks, shop, base):
