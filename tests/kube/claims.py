@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""claims.py: neither deleted claims, nor a scaled StatefulSet, nor a late change of a policy costs a message (bed only)."""
+"""claims.py: deleted claims, a scaled StatefulSet and a late change of a policy cost no message (bed only)."""
 
 import mq
 import operators
@@ -45,7 +45,9 @@ def deleted_claims(checks, cluster):
     mq.kubectl("delete", "pvc", "--all", "--wait=false", "--namespace", NAMESPACE)
     e2e.await_that("the status", APPLIED, lambda: len(cluster.status()["groups"][0].get("deletedClaims", [])) == 3)
     change(cluster, hibernate=True)
-    e2e.await_that("the hibernation to wait", APPLIED, lambda: "hibernates" in cluster.condition("ConfigApplied")["message"])
+    e2e.await_that(
+        "the hibernation to wait", APPLIED, lambda: "hibernates" in cluster.condition("ConfigApplied")["message"]
+    )
     said, events = cluster.condition("Degraded")["message"], mq.kubectl("get", "events", "--namespace", NAMESPACE)
     metrics = "".join(e2e.http_get(f"127.0.0.1:{operators.PORT + at}", "/metrics").decode() for at in (0, 1))
     is_named = all(name in said and f"deleted {name}" in events and f'claim="{name}"' in metrics for name in names)
@@ -62,7 +64,9 @@ def scaled_set(checks, cluster):
     before = {name: claim["uid"] for name, claim in claims(cluster).items()}
     change(cluster, paused=True).await_ready()
     cluster.client.patch(path, {"spec": {POLICY: {"whenScaled": "Delete"}}})
-    e2e.await_that("the policy to go", APPLIED, lambda: cluster.client.get(path)["spec"][POLICY]["whenScaled"] == "Retain")
+    e2e.await_that(
+        "the policy to go", APPLIED, lambda: cluster.client.get(path)["spec"][POLICY]["whenScaled"] == "Retain"
+    )
     cluster.client.patch(path, {"spec": {"replicas": 0}})
     e2e.await_that("the pods to go", APPLIED, lambda: not cluster.group().pods())
     is_kept = has_message(change(cluster, paused=False))

@@ -89,7 +89,10 @@ def velero(checks, cluster):
 
 def health(checks, cluster):
     lane = {"base": "missing", "mark": {"property": "env", "value": "gray"}}
-    for name, spec, reason, expected in [("plain", {}, "Applied", "Healthy"), ("gray", {"lane": lane}, "LaneRefused", "Progressing")]:
+    for name, spec, reason, expected in [
+        ("plain", {}, "Applied", "Healthy"),
+        ("gray", {"lane": lane}, "LaneRefused", "Progressing"),
+    ]:
         group = Resource(cluster, "RaftGroup", name, **spec).await_reason(reason)
         checks.check(argo(cluster.client.get(group.path)) == expected, f"a RaftGroup with {reason} is {expected}")
         group.delete().await_gone()

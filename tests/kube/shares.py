@@ -171,7 +171,9 @@ def stopped(checks, platform):
     platform.change(tenants=[platform.tenants[0], tenant(BANK, "Sub", unreadRetention="7d")]).await_ready()
 
     def named():
-        return next(one for one in platform.cluster.status()["tenants"] if one["namespace"] == BANK).get("stoppedGroups")
+        return next(one for one in platform.cluster.status()["tenants"] if one["namespace"] == BANK).get(
+            "stoppedGroups"
+        )
 
     # A group counts as reading for 30 s after its last pull.
     found = e2e.await_that("a stopped group", APPLIED, named)
