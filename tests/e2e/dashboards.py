@@ -32,6 +32,7 @@ EMPTY = {
     "(raftmq_problem{": "no broker has a problem",
     "ALERTS": "no alert fires",
     "raftmq_group_paused": "no group is paused",
+    "raftmq_lane_forgotten_messages": "no lane is forgotten",
     "raftmq_transactions_hanging": "no transaction hangs",
     "broker:raftmq_raft_new_leader:timestamp": "no leader has changed",
     "restorable_until_timestamp_seconds > 0": "there is no archive",

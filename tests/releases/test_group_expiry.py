@@ -49,6 +49,7 @@ def test_a_thousand_instances_leave_nothing_behind():
         problems = json.loads(cluster.command("health -o json").stdout)["problems"]
         (forgotten,) = [one["message"] for one in problems if one["reason"] == "LaneForgotten"]
         assert "cache-lane is a lane with messages of T that" in forgotten
+        assert dict(cluster["a"].metrics("n1"))['raftmq_lane_forgotten_messages{group="cache-lane"}'] > 0
 
         kept = ["busy", "cache-kept", "cache-lane", "cache-paused", "cache-used", "g"]
         e2e.await_that("the expiry", 5 * SOON, lambda: groups() == kept)
