@@ -159,12 +159,13 @@ def try_it(checks, begin):
 def lose_leader(checks, cluster):
     """Runs the commands of the README that send a message, delete the leader's pod and read the message."""
     (commands,) = re.findall(r"(?ms)^```sh\n(kubectl exec .*?)^```", (REPOSITORY / "README.md").read_text())
-    group = cluster.group()
-    former = group.await_leader()
+    # The example has users, so its brokers tell a stranger nothing.
+    group, former = cluster.group(), cluster.await_ready().status()["groups"][0]["leader"]
+    uid = group.pods()[former]["metadata"]["uid"]
     done = subprocess.run(["sh", "-ec", commands], capture_output=True, text=True, timeout=mq.READY_TIMEOUT, check=False)
     is_read = done.returncode == 0 and done.stdout.endswith("\nhello\n")
     checks.check(is_read and former in done.stdout, "README: a message outlasts the leader's pod", done)
-    group.await_caught_up()
+    group.await_replaced(former, uid)
     cluster.await_ready()
 
 
